@@ -18,7 +18,7 @@ def _no_settings() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for name in [name for name in os.environ if name.startswith("MNEMOLOG_") and "_TEST_" not in name]:
             patch.delenv(name)
-        patch.setenv("SHELL", os.environ.get("SHELL", "sh"))  # Without it, Windows gets lines for PowerShell.
+        patch.setenv("SHELL", os.environ.get("SHELL", "sh"))  # Windows defaults to PowerShell syntax.
         yield
 
 

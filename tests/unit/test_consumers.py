@@ -1,4 +1,4 @@
-"""The decoder for other people's projections, on the bytes that a sequencer sends to Kafka."""
+"""Tests for the decoder used by third-party projections, on the bytes that a sequencer sends to Kafka."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def decode_all(transaction):
     return [decode_record(*record) for record in group_by_topic(transaction)[FACTS]]
 
 
-def test_an_erasure_uses_the_same_ids_and_keys_as_the_changes():
+def test_an_erasure_record_uses_the_same_ids_and_keys_as_the_original_changes():
     partition = Partition()
     _, second = decode_all(partition.run(sample_commands.add_message(), sample_commands.add_message()))
     assert isinstance(second.payload, MessageAdded)
@@ -25,7 +25,7 @@ def test_an_erasure_uses_the_same_ids_and_keys_as_the_changes():
     assert decode_all(partition.sequencer.make_control_transaction()) == [None]
 
 
-def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
+def test_the_decoder_passes_through_unknown_fact_types_and_rejects_foreign_records():
     ((key, value, headers),) = group_by_topic(Partition().run(sample_commands.add_memory("tea")))[FACTS]
     change = decode_record(key, value, dict(headers) | {"ce_type": "memory.pinned.v1"})
     assert (change.payload, change.fields["content"]) == (None, "tea")

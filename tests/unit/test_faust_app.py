@@ -7,7 +7,7 @@ import pytest
 
 pytestmark = pytest.mark.unit
 
-# A separate process shows what the import changes.
+# Run in a separate process to observe the import's side effects.
 PROGRAM = """
 import asyncio, warnings
 import aiokafka, faust
@@ -43,6 +43,6 @@ asyncio.run(main())
 """
 
 
-def test_only_this_app_is_patched_and_its_commits_skip_gaps_but_no_unfinished_record(tmp_path):
+def test_faust_patches_affect_only_this_app_and_commits_never_skip_unfinished_records(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, text=True)
     assert output.split() == ["read_committed", "read_uncommitted", "True", "None", "None", "93", "503"]

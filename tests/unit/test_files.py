@@ -28,7 +28,7 @@ def no_umask() -> Iterator[None]:
     os.umask(former)
 
 
-def test_two_concurrent_probes_both_find_a_free_lock_free(
+def test_concurrent_probes_both_report_an_unlocked_file_as_free(
     fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second probe runs in the middle of the first."""
@@ -47,7 +47,9 @@ def test_two_concurrent_probes_both_find_a_free_lock_free(
     assert seen == [False]
 
 
-def test_acquire_waits_for_a_probe_but_not_for_a_holder(fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acquire_waits_for_a_probe_but_fails_if_the_lock_is_held(
+    fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     lock = FileLock(tmp_path / "lock")
     pauses = []
     with lock.path.open("w") as looking:
@@ -62,7 +64,7 @@ def test_acquire_waits_for_a_probe_but_not_for_a_holder(fcntl, tmp_path: Path, m
 
 
 def test_acquire_gives_up_on_a_probe_that_hangs(fcntl, tmp_path: Path) -> None:
-    """A stopped process must not make `acquire` hang, too."""
+    """A suspended probing process must not make `acquire` hang."""
     lock = FileLock(tmp_path / "lock")
     with lock.path.open("w") as looking:
         fcntl.flock(looking, fcntl.LOCK_SH)
@@ -87,7 +89,7 @@ def test_an_interrupted_write_leaves_only_the_old_file(tmp_path):
     assert {entry: entry.read_bytes() for entry in tmp_path.iterdir()} == {path: b"old"}
 
 
-def test_the_last_of_two_writers_wins_completely(tmp_path):
+def test_the_last_of_two_atomic_writers_wins(tmp_path):
     path = tmp_path / "file"
     with open_atomically(path) as first:
         first.write(b"first")
@@ -132,7 +134,7 @@ def test_a_reader_that_never_closes_the_file_fails_the_write(tmp_path, monkeypat
 
 @needs_modes
 @pytest.mark.usefixtures("no_umask")
-def test_a_secret_is_private_before_its_first_byte(tmp_path):
+def test_a_secret_file_is_private_before_its_first_byte_is_written(tmp_path):
     with open_atomically(tmp_path / "key", mode=0o600) as file:
         assert os.fstat(file.fileno()).st_mode & 0o777 == 0o600
 

@@ -30,25 +30,25 @@ def list_changed(fold, logs):
     return [label for label in digests if digests[label] != recorded[label]]
 
 
-def test_the_logs_have_every_type_of_fact(logs):
+def test_the_golden_logs_contain_every_type_of_fact(logs):
     assert {record.headers["ce_type"] for records in logs.values() for record in records} == FACTS.keys()
 
 
-def test_guarantee_6_the_logs_reach_every_operation_of_the_views(logs):
-    """The tests below, and those of tenants' isolation, check only what these logs reach."""
+def test_guarantee_6_the_golden_logs_exercise_every_view_operation(logs):
+    """The version and tenant isolation tests cover only the operations that these logs exercise."""
     facts = [decode_fact(record) for records in logs.values() for record in records]
     assert not list_unreached_operations(facts), "add a log that reaches these lines; see tests/golden/make_folds.py"
 
 
-def test_guarantee_6_the_views_change_only_with_their_version(logs):
+def test_guarantee_6_changing_the_views_requires_a_new_version(logs):
     assert not list_changed(fold_views, logs), f"raise VERSION in projections/views/__init__.py, and {RECORD}"
 
 
-def test_the_state_changes_only_with_its_version(logs):
+def test_changing_the_sequencer_state_requires_a_new_version(logs):
     assert not list_changed(fold_state, logs), f"raise VERSION in workers/sequencer/snapshot_sqlite.py, and {RECORD}"
 
 
-def test_the_change_between_0_6_0_and_0_7_0_is_noticed(logs, monkeypatch):
+def test_the_version_check_detects_the_view_change_between_0_6_0_and_0_7_0(logs, monkeypatch):
     """Up to 0.6.0, an erasure did not write the next message's number into its conversation's row."""
     project = make_folds.project
 

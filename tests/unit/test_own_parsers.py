@@ -60,7 +60,6 @@ def of_json(read: Callable[[Any], object]) -> Callable[[bytes, Path], object]:
 
 
 def erasures(raw: bytes, folder: Path) -> object:
-    """Read a list of erasures from a file."""
     (folder / "list").write_bytes(raw)
     return list_file.read(folder / "list")
 
@@ -71,7 +70,6 @@ def check_grant(raw, _):
 
 
 def condition(asked: object) -> object:
-    """Parse a condition, and evaluate it."""
     return conditions.parse(asked).holds({"a": {"b": 3}, "c": "x"}) if isinstance(asked, dict) else None
 
 

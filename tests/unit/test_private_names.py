@@ -58,7 +58,7 @@ PRIVATE_NAMES = {
         "faust.transport.drivers.aiokafka:AIOKafkaConsumerThread": "_create_consumer",
     },
 }
-"""By library and class. Most of uvicorn's have no underscore, but are not documented either."""
+"""Private names by library and class. Most of uvicorn's have no underscore, but are undocumented."""
 
 
 def read_pinned_major(library):
@@ -72,7 +72,7 @@ def has_member(cls, name):
 
 
 @pytest.mark.parametrize("library", PRIVATE_NAMES)
-def test_a_library_still_has_the_private_names_that_we_use(library):
+def test_the_private_library_names_that_we_use_still_exist(library):
     for path, names in PRIVATE_NAMES[library].items():
         cls = pkgutil.resolve_name(path)
         assert [name for name in names.split() if not has_member(cls, name)] == [], path
@@ -80,7 +80,7 @@ def test_a_library_still_has_the_private_names_that_we_use(library):
 
 
 @pytest.mark.parametrize("library", [*PRIVATE_NAMES, "langchain", "openai-agents", "transformers", "wordfreq"])
-def test_a_library_is_capped_at_a_minor_version(library):
+def test_libraries_with_private_name_use_are_capped_at_a_minor_version(library):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     groups = [project["dependencies"], *project["optional-dependencies"].values()]
     requirements = [Requirement(line) for group in groups for line in group]
@@ -89,13 +89,13 @@ def test_a_library_is_capped_at_a_minor_version(library):
     assert not any(f"{major}.999" in bound for bound in bounds for major in range(read_pinned_major(library), 1_000))
 
 
-def test_transformers_still_notes_the_commit_of_a_model(pytorch):
+def test_transformers_still_records_the_commit_hash_of_a_model(pytorch):
     from transformers import BertConfig
 
     assert BertConfig.from_dict({"_commit_hash": "a" * 40})._commit_hash == "a" * 40
 
 
-def test_the_files_of_wordfreq_still_have_their_format():
+def test_the_wordfreq_file_format_is_unchanged():
     lists = wordfreq.available_languages("small")
     with gzip.open(lists["en"]) as file:
         header, *words_by_rarity = msgpack.load(file)
@@ -105,8 +105,8 @@ def test_the_files_of_wordfreq_still_have_their_format():
         assert msgpack.load(file, strict_map_key=False)[ord("東")] == "东"
 
 
-def test_python_still_has_the_private_names_that_we_use():
-    """Python cannot be capped. Without the hook, a helper process holds folders. Without the others, commands fail."""
+def test_the_private_python_names_that_we_use_still_exist():
+    """Python's version cannot be capped. We need the exit hook to release folders, and the other names for the CLI."""
     parser = argparse.ArgumentParser()
     commands = parser.add_subparsers()
     owners = {

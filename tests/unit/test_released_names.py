@@ -1,4 +1,4 @@
-"""Whatever a release defined in the client, the publishers and the integrations can still be imported and called."""
+"""Every name released in the client, publishers and integrations can still be imported and called."""
 
 import json
 import pkgutil
@@ -24,7 +24,7 @@ EXCUSED = {
 
 
 def find_break(released, current):
-    """Return why some call of the released form fails now, or None."""
+    """Return why a call with the released signature would now fail, or None."""
     (old_positional, old_keywords), (new_positional, new_keywords) = split_form(released), split_form(current)
     places = list(new_positional)
     for place, name in enumerate(old_positional):
@@ -74,7 +74,7 @@ def name_module(export):
 
 
 @pytest.mark.parametrize("module", sorted(set(map(name_module, FORMS))))
-def test_each_released_form_of_a_call_is_still_accepted(module):
+def test_every_released_call_signature_is_still_accepted(module):
     breaks = {}
     for export in FORMS:
         if name_module(export) != module or any(re.match(pattern, export) for pattern in EXCUSED):
@@ -104,7 +104,7 @@ def test_each_module_that_the_manual_imports_is_recorded():
 
 
 @pytest.mark.parametrize("name", ["empty_notes", "is_empty_page"])
-def test_a_problem_has_both_spellings_of_its_field(name):
+def test_the_problem_class_accepts_both_the_old_and_the_new_field_name(name):
     problem = Problem("empty", **{name: True})
     assert (problem.empty_notes, problem.is_empty_page) == (True, True)
     assert replace(problem, origin="notes.md").empty_notes
@@ -118,7 +118,7 @@ def test_each_released_name_still_exists(module):
 
 
 def test_a_logger_keeps_its_name_when_its_module_moves():
-    """Operators filter and alert by these names."""
+    """Operators filter logs and configure alerts by logger name."""
     root = Path(__file__).parents[2]
     sources = [path.read_text("utf-8") for path in (root / "mnemolog").rglob("*.py")]
     names = {name for source in sources for name in re.findall(r'getLogger\("([\w.]+)"\)', source)}

@@ -38,13 +38,13 @@ ACCEPTED = {
     r"mnemolog\.recall\.memories\.handbook:_STEPS": "3,000 characters are searched",
     r"language \d+:about_(person|talk|plans|answer)": "only short questions are matched",
 }
-"""Patterns for the names of subjects that are slower than linear, each with the limit that makes this harmless."""
+"""Name patterns of code that is known to be superlinear, each with the limit that makes it harmless."""
 
 
 @needs_timer
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("list_subjects", [list_patterns, list_functions, list_drivers])
-def test_nothing_is_slower_than_linear(list_subjects, pytestconfig):
+def test_all_text_processing_runs_in_linear_time(list_subjects, pytestconfig):
     night = pytestconfig.getoption("--nightly")
     seed, most_runs = (night, NIGHTLY_RUNS) if night else (SEED, RUNS)
     subjects = [subject for subject in list_subjects(seed) if not re.match("|".join(ACCEPTED), subject.name)]
@@ -64,7 +64,7 @@ def test_slow_patterns_are_distinguished_from_linear_ones():
 
 
 @needs_timer
-def test_a_single_jump_in_linear_work_is_not_reported():
+def test_a_single_timing_spike_in_linear_work_is_not_reported():
     def work(text):
         end = time.thread_time() + len(text) * (1e-6 if len(text) < 10_000 else 3e-6)
         while time.thread_time() < end:
@@ -73,7 +73,7 @@ def test_a_single_jump_in_linear_work_is_not_reported():
     assert find_slow([Subject("jump", partial(partial, work), [Run("a")], takes_junk=False)], SEED, RUNS) == {}
 
 
-def test_subjects_are_found_without_being_listed():
+def test_patterns_and_functions_are_discovered_automatically():
     names = {subject.name for subject in (*list_patterns(SEED), *list_functions(SEED))}
     assert {
         "language 0:recent",
@@ -92,13 +92,13 @@ GROWTH = 8
 MOST_RATIO = 3 * GROWTH
 ATTEMPTS = 5
 LEAST_SECONDS = 0.000_2
-"""Shorter times say more about the clock and the caches than about the work."""
+"""Shorter timings mostly measure clock and cache noise."""
 MARKS = "\u0301\u0323"
 CLASSES = ["a", "A", "7", " ", "\n", ".", "-", "\u0663", "\u6f22", "\u0e01\u0e48", "\U0001f600", "\u200d", MARKS]
 
 
 def make_text(run, length):
-    """The run has other characters at both ends, since a pattern backtracks when it fails."""
+    """Surround the run with other characters, because a pattern only backtracks when it fails."""
     return f"A{run * (length // len(run))}\u00e9! Zebras?"
 
 
@@ -147,7 +147,7 @@ def preview_import(path, content):
 
 
 def render_exports(text):
-    """Return a file for each reader that looks into texts."""
+    """Return a sample file for each importer that parses text."""
     answer = {"role": "assistant", "content": text}
     user = {"role": "user", "content": text}
     records = [
@@ -167,7 +167,7 @@ def render_exports(text):
     }
 
 
-def test_no_run_of_characters_makes_an_import_quadratic(tmp_path):
+def test_no_character_run_makes_an_import_take_quadratic_time(tmp_path):
     def list_steps(run, length):
         exports = render_exports(make_text(run, length))
         return [(name, partial(preview_import, tmp_path / name, content)) for name, content in exports.items()]
@@ -214,7 +214,7 @@ def memory(tmp_path_factory):
 
 
 def list_calls(memory, run, length):
-    """Yield the calls that read a person's texts, each as a step."""
+    """Yield each API call that processes user text, as a step."""
     text = make_text(run, length)
     query = make_text(run, length // 10)
     user = uuid.uuid4().hex
@@ -239,5 +239,5 @@ def list_calls(memory, run, length):
 
 
 @pytest.mark.parametrize("run", ["a", "7", " ", "\n", ".", "\u6f22", "\U0001f600", MARKS, "1 ", "A. "], ids=ascii)
-def test_no_run_of_characters_makes_a_call_quadratic(memory, run):
+def test_no_character_run_makes_an_api_call_take_quadratic_time(memory, run):
     assert find_costly_steps(partial(list_calls, memory, run), 48_000 if run == MARKS else 16_000) == {}

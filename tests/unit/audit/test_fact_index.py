@@ -36,7 +36,7 @@ async def everything(log: Facts) -> list[FactRecord]:
     return [record async for page in pages(log, 0) for record in page]
 
 
-def test_a_slots_reader_returns_all_of_its_facts_and_no_others(tmp_path: Path) -> None:
+def test_the_slot_reader_returns_only_the_facts_of_its_slot(tmp_path: Path) -> None:
     """Checked before and after further writes and erasures. Includes credentials, whose streams have no id."""
 
     async def story() -> None:

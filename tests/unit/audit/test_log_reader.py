@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 class Busy(MemoryLog):
-    """A log that grows with each read, and ends with a transaction marker that readers never see."""
+    """A log that grows with each read and ends with an invisible transaction marker."""
 
     def __init__(self, there: int) -> None:
         super().__init__(lambda: 0)
@@ -27,7 +27,7 @@ class Busy(MemoryLog):
         return self.there + 1
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return the existing facts, and add two more."""
+        """Return the existing facts, and append two new ones."""
         del partition
         found = [FactRecord(f"s@{n}", {}, b"{}", n) for n in range(start, min(self.there, start + min(limit, 3)))]
         self.there += 2
@@ -38,7 +38,7 @@ class Busy(MemoryLog):
     ("start", "below", "wanted"), [(0, None, 8), (5, None, 8), (0, 4, 4), (0, 99, 8), (8, None, 8)]
 )
 def test_reading_stops_at_the_initial_end_offset(start: int, below: int | None, wanted: int) -> None:
-    """On a busy log, a reader that waited for a pause would never finish."""
+    """A reader that waited for the log to go idle would never finish on a busy log."""
 
     async def read() -> list[int]:
         return [record.offset async for page in pages(Busy(7), 0, start, below) for record in page]
@@ -46,7 +46,7 @@ def test_reading_stops_at_the_initial_end_offset(start: int, below: int | None, 
     assert asyncio.run(read()) == list(range(start, wanted))
 
 
-def test_progress_ends_at_the_total_although_a_transaction_marker_is_last():
+def test_progress_reaches_the_total_even_if_the_log_ends_with_a_transaction_marker():
     class Idle(Busy):
         async def facts(self, partition, start, limit):
             return await Busy(self.there).facts(partition, start, limit)

@@ -27,7 +27,7 @@ ROOTS = [
 ]
 
 
-def test_the_roots_are_those_of_rfc_6962() -> None:
+def test_merkle_roots_match_the_rfc_6962_test_vectors() -> None:
     tree = Tree()
     assert tree.root() == hashlib.sha256(b"").digest() == verifier.root_of([])
     for leaf, wanted in zip(LEAVES, ROOTS, strict=True):

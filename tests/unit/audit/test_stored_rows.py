@@ -81,7 +81,7 @@ def test_a_full_dump_equals_the_rows_read_by_key(database: sqlite3.Connection) -
     database.execute("INSERT INTO view_rows (key, fields) VALUES ('acme/memory/bare', '{}')")
     some = database.execute("SELECT id FROM view_rows ORDER BY id").fetchall()
     database.executemany("DELETE FROM view_places WHERE \"row\" = ? AND family = 'space'", some[::2])
-    database.executemany("DELETE FROM view_rows WHERE id = ?", some[1:-1:4])  # The last is the bare row.
+    database.executemany("DELETE FROM view_rows WHERE id = ?", some[1:-1:4])  # Keep the bare row, which is last.
     dump = SqliteDump(database)
 
     async def read(only: Sequence[str] | None) -> list[StoredRow]:

@@ -72,15 +72,15 @@ def unnoticed(scene: Path, folder: Path, changes: Sequence[Change], count: int, 
 
 
 @pytest.mark.timeout(1_800)
-def test_every_change_of_the_log_is_found(scene: Path, tmp_path: Path) -> None:
+def test_any_tampering_with_the_log_is_detected(scene: Path, tmp_path: Path) -> None:
     assert unnoticed(scene, tmp_path, OF_THE_LOG, CHANGES, seed=1) == []
 
 
 @pytest.mark.timeout(1_800)
-def test_changes_to_chained_data_are_found_even_after_the_commands_expire(scene: Path, tmp_path: Path) -> None:
-    """Only the chains, ordinals and signed heads are left to detect them.
+def test_tampering_with_chained_data_is_detected_even_after_the_commands_expire(scene: Path, tmp_path: Path) -> None:
+    """Without the commands, tampering can only be detected through chains, ordinals and signed heads.
 
-    The exception is the `source` header, which no link covers.
+    The `source` header is exempt, because no link covers it.
     """
     old = expired(scene, tmp_path / "old.db")
     missed = unnoticed(old, tmp_path, OF_THE_LOG, CHANGES, seed=2)
@@ -88,13 +88,13 @@ def test_changes_to_chained_data_are_found_even_after_the_commands_expire(scene:
 
 
 @pytest.mark.timeout(1_800)
-def test_every_change_of_a_view_is_found(scene: Path, tmp_path: Path) -> None:
+def test_any_tampering_with_a_view_is_detected(scene: Path, tmp_path: Path) -> None:
     assert unnoticed(scene, tmp_path, OF_THE_VIEWS, CHANGES // 2, seed=3) == []
 
 
 @pytest.mark.parametrize("seed", range(4, 4 + max(1, CHANGES // 20)))
 def test_guarantee_7_chains_verify_across_erasures(tmp_path: Path, seed: int) -> None:
-    """Also checked after some or all commands have been removed."""
+    """The chains must also verify after commands have expired."""
     path = tmp_path / "untouched.db"
     scenes.make(path, seed, 150)
     result, _ = scenes.verify(path)

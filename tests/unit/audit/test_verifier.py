@@ -109,7 +109,7 @@ def run(*arguments: object) -> int:
     return verifier.main([str(argument) for argument in arguments])
 
 
-def test_a_valid_export_heads_and_receipts_are_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
+def test_valid_exports_heads_and_receipts_are_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
     trust = ("--trust", KEY.public, "--heads", proofs.heads)
     assert run("export", proofs.export) == 0
     assert run("export", proofs.export, *trust) == 0
@@ -136,8 +136,8 @@ def test_a_malformed_trust_key_is_a_usage_error(proofs: Proofs, capsys: pytest.C
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_a_changed_receipt_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
-    """It is refused even if the forger can sign it again."""
+def test_a_tampered_receipt_is_rejected(proofs: Proofs, tmp_path: Path, seed: int) -> None:
+    """A tampered receipt is rejected even with a valid new signature."""
     dice = random.Random(seed)
     forged = changed(dice.choice(proofs.receipts), dice)
     if seed % 2 and forged.keys() >= {"key", "signature"}:
@@ -209,7 +209,7 @@ def changed_and_signed(document: Mapping[str, Any], dice: random.Random) -> dict
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_changed_head_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
+def test_a_tampered_head_is_rejected(proofs: Proofs, tmp_path: Path, seed: int) -> None:
     dice = random.Random(seed)
     shutil.copytree(proofs.heads, tmp_path / "heads")
     files = sorted((tmp_path / "heads").iterdir())
@@ -227,7 +227,7 @@ def test_a_changed_head_is_refused(proofs: Proofs, tmp_path: Path, seed: int) ->
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_a_changed_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
+def test_a_tampered_export_is_rejected(proofs: Proofs, tmp_path: Path, seed: int) -> None:
     """Lines are changed, dropped, duplicated or swapped, with or without a matching manifest."""
     dice = random.Random(seed)
     shutil.copytree(proofs.export, tmp_path / "export")
@@ -262,7 +262,7 @@ def test_a_changed_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) 
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_changed_partial_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
+def test_a_tampered_partial_export_is_rejected(proofs: Proofs, tmp_path: Path, seed: int) -> None:
     """Even without a stream's first facts, each exported fact must continue the chain of the one before it."""
     dice = random.Random(seed)
     shutil.copytree(proofs.export, tmp_path / "part")

@@ -10,7 +10,7 @@ from tests.support import models
 pytestmark = pytest.mark.unit
 
 
-def test_a_story_is_scored_for_both_correct_and_false_memories(tmp_path):
+def test_the_learning_benchmark_counts_both_correct_and_false_memories(tmp_path):
     story = [
         Piece(write_chat("2025-01-01", "I live in Berlin."), ("Berlin",)),
         Piece(write_chat("2025-01-02", "I live in Lisbon."), ("Lisbon",), ends=("Berlin",)),

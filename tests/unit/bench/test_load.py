@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 
 def heard(growth: float) -> LoadReport:
-    """Return 400 seconds of requests, with a process that grows by a given number of bytes per second."""
+    """Return a 400-second load report in which one process grows by `growth` bytes per second."""
     found = LoadReport()
     for second in range(400):
         found.requests.append((second, "search memories" if second % 2 else "add memory", 0.001 * (1 + second % 10)))
@@ -26,7 +26,7 @@ def heard(growth: float) -> LoadReport:
     return found
 
 
-def test_the_report_has_latency_by_kind_and_quarter_and_memory_by_process() -> None:
+def test_the_load_report_breaks_down_latency_and_memory_usage() -> None:
     figures = heard(0).figures(400)
     assert (figures["requests"], figures["requests per second"], figures["errors"]) == (400, 1.0, 0)
     assert figures["latency ms"]["add memory"] == {"count": 200, "p50": 5.0, "p95": 9.0, "p99": 9.0, "max": 9.0}

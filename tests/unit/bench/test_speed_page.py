@@ -20,7 +20,7 @@ def test_the_pages_tables_match_the_recorded_results():
     assert update_tables(page, results) == page
 
 
-def test_systems_take_turns_and_are_compared_within_each_round_but_the_first():
+def test_benchmark_rounds_alternate_between_systems_and_skip_the_warmup_round():
     order = []
 
     def make_turn(name, times):
@@ -39,6 +39,6 @@ def test_systems_take_turns_and_are_compared_within_each_round_but_the_first():
     ("our_times", "ratios"),
     [([10, 0, 10], {}), ([10, 10, 0], {}), ([0, 10, 10], {"cpu ratio": 2})],
 )
-def test_a_ratio_is_left_out_if_a_round_that_counts_took_less_than_a_clock_tick(our_times, ratios):
+def test_a_ratio_is_omitted_if_a_measured_round_is_shorter_than_a_clock_tick(our_times, ratios):
     turns = {OURS: lambda round_: {"cpu": our_times[round_], "wall": 5}, "peer": lambda _: {"cpu": 20, "wall": 5}}
     assert run_rounds(turns, 2)["peer"] == {"cpu": 20, "wall": 5, "wall ratio": 1} | ratios

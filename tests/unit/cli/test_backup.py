@@ -21,7 +21,7 @@ SECRET = "the launch code of the red button is"
 
 @pytest.fixture
 def story(run: Run, data: Path, tmp_path: Path) -> dict[str, list[str]]:
-    """Store two of everything and back up. Then erase one of each, and add something new."""
+    """Store two items of each kind and back up. Then erase one of each and add a new item."""
     for nth in ("0", "1"):
         bring(data, sample_commands.add_memory(f"{SECRET} memory {nth}"))
         bring(data, sample_commands.add_message(f"{SECRET} message {nth}"))
@@ -131,10 +131,10 @@ def test_guarantee_7_an_erasure_list_includes_owners_erased_before_the_backup(
     assert run("erasures", "apply", listed, where=new).out.startswith("0 restored items")
 
 
-def test_guarantee_7_an_owner_who_was_being_erased_in_a_backup_is_in_no_restored_file(
+def test_guarantee_7_a_restore_completes_an_erasure_that_was_pending_in_the_backup(
     run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """At the time of the backup, the owner's name remained only in the fact that hid their data."""
+    """In the backup, the owner's name appears only in the fact that hid their data."""
     bring(data, sample_commands.add_memory("one", agent="a-name-to-be-forgotten"))
     bring(data, sample_commands.erase_owner(agent="a-name-to-be-forgotten"))
     cut_short(data)
@@ -217,7 +217,7 @@ def test_guarantee_7_an_interrupted_backup_or_restore_leaves_no_files(
     assert sorted(path.name for path in tmp_path.iterdir()) == sorted([*there, "tuesday"])
 
 
-def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, data: Path, tmp_path: Path) -> None:
+def test_backup_and_restore_do_not_delete_files_next_to_their_target(run: Run, data: Path, tmp_path: Path) -> None:
     bring(data, sample_commands.add_memory("one"))
     decided(run)
     neighbours = ("monday.part", "other.part", ".new.restoring", ".mnemolog-working-mine")
@@ -232,7 +232,7 @@ def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, dat
 
 
 @pytest.mark.parametrize("name", ["backup", "backup.tar"])
-def test_guarantee_9_a_backup_is_flushed_to_disk_before_it_gets_its_name(run, data, tmp_path, monkeypatch, name):
+def test_guarantee_9_a_backup_is_flushed_to_disk_before_it_is_renamed(run, data, tmp_path, monkeypatch, name):
     bring(data, sample_commands.add_memory("likes tea"))
     decided(run)
     target, flushes = tmp_path / name, []

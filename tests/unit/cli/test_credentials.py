@@ -63,7 +63,7 @@ def test_a_credential_can_be_given_an_expiry(kind: str, run: Run) -> None:
         assert (refused.code, "--expires" in refused.err) == (2, True)
 
 
-def test_a_secret_is_printed_although_commands_wait_in_the_folder(run: Run, data: Path) -> None:
+def test_creating_a_client_succeeds_despite_a_backlog_of_pending_commands(run: Run, data: Path) -> None:
     """Pending commands are decided while the folder opens, so they do not count against the write timeout."""
     begin(data)
     for number in range(20):

@@ -51,9 +51,9 @@ def test_a_signal_stops_the_demos_server_even_during_startup(told: signal.Signal
     assert process.returncode == code
 
 
-def test_without_the_sdks_it_says_how_to_install_the_tested_ones(monkeypatch, capsys):
+def test_the_demo_prints_install_instructions_if_the_sdks_are_missing(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "sap_cloud_sdk.agent_memory", None)
-    monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # so that the demo's change is undone
+    monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # restores the variable, which the demo sets
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))
     show_sdks(None)
     assert f"pip install {' '.join(project['dependency-groups']['sdks'])}\n" in capsys.readouterr().out

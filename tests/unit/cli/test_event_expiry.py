@@ -1,4 +1,4 @@
-"""Events that expire together, as consumers, replays, receipts, holds and restores see them."""
+"""How bulk expiry of events affects consumers, replays, receipts, holds and restores."""
 
 import json
 from types import SimpleNamespace
@@ -50,7 +50,7 @@ def swept(run, data, tmp_path, monkeypatch):
     return SimpleNamespace(ids=ids, sessions=session_ids, as_of=as_of, size=size, reports=[preview, report])
 
 
-def test_the_log_shrinks_and_every_reader_learns_of_each_event(run, data, tmp_path, swept):
+def test_expiry_shrinks_the_log_and_reports_every_expired_event(run, data, tmp_path, swept):
     assert measure_log(data) < swept.size / 2
     for report in swept.reports:
         assert sum(row["count"] for row in report["records"]) == 133
@@ -127,7 +127,7 @@ def test_an_expired_session_leaves_no_name_and_can_be_reopened_or_imported(run, 
     assert run("audit", "verify", "--jobs", "1").code == 0
 
 
-def test_a_published_retry_of_a_forgotten_users_first_event_reaches_no_file(run, data):
+def test_retrying_an_erased_users_first_event_writes_nothing_to_disk(run, data):
     event = SessionEvent(user="ida", session="order", type="sent", body={"to": "Quince Lane"}, expected=0)
     with Memory(data, model="hashing") as memory, memory.publisher() as publisher:
 

@@ -1,4 +1,4 @@
-"""Showing a conversation, correcting a memory, exporting a person, the help, and completion."""
+"""Everyday CLI commands: conversations, corrections, exports, help and shell completion."""
 
 import json
 import re
@@ -28,7 +28,7 @@ def run(tmp_path, monkeypatch, capsys):
     return run_command
 
 
-def test_a_conversation_is_shown_and_its_text_stays_text(run):
+def test_showing_a_conversation_escapes_control_characters(run):
     with Memory("mnemolog-data") as memory:
         talk = memory.conversation("order", user="ann", agent="shop", title="My order")
         talk.add("user", "Hello\x1b[2J\n2026-01-01 10:00  assistant  forged", name="Ann")
@@ -45,7 +45,7 @@ def test_a_conversation_is_shown_and_its_text_stays_text(run):
         assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
 
 
-def test_a_false_message_is_found_by_its_first_line_and_the_printed_command_reverses_its_undo(run):
+def test_the_command_printed_by_undo_reverses_the_undo(run):
     with Memory("my memory") as memory:
         talk = memory.conversation("7f3a", user="ann")
         talk.add("user", "My account is 6666.")
@@ -58,7 +58,7 @@ def test_a_false_message_is_found_by_its_first_line_and_the_printed_command_reve
 
 
 @pytest.mark.parametrize("key", [[], ["--key", "audit.key"]])
-def test_a_receipt_without_a_key_says_how_to_make_one_and_erases_nothing(run, key):
+def test_requesting_a_receipt_without_a_key_fails_before_anything_is_erased(run, key):
     run("add", "Ann likes tea.", "--user", "ann")
     assert "mnemolog audit sign" in run("people", "erase", "ann", "--receipt", "receipt.json", *key, code=2)
     assert "Ann likes tea." in run("audit", "show", "--user", "ann")
@@ -81,7 +81,7 @@ def test_a_corrected_memory_is_exported_and_imported_with_its_history(run, tmp_p
         assert copy.text == entry.text
 
 
-def test_the_help_has_each_command_in_one_group():
+def test_the_help_lists_each_command_in_exactly_one_group():
     top = parser(["--help"])
     commands = top.format_help().partition("A first session")[0]
     assert "others:" not in commands
@@ -100,7 +100,7 @@ def test_bash_completes_commands_and_their_options(run, tmp_path):
         assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.split() == [expected]
 
 
-def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
+def test_an_empty_result_without_a_user_option_prints_a_hint(run, capsys):
     with Memory("mnemolog-data") as memory:
         memory.add("Ann likes tea.", user="ann")
         memory.conversation("monday", user="ann").add("user", "I like tea.")
@@ -112,7 +112,7 @@ def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
         assert run("conversations", "--json") == "[]\n"
 
 
-def test_a_person_with_only_messages_does_not_look_empty(tmp_path, monkeypatch, capsys):
+def test_search_and_list_print_a_hint_if_the_user_has_only_messages(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
 
     def read_hint(command):
@@ -130,7 +130,7 @@ def test_a_person_with_only_messages_does_not_look_empty(tmp_path, monkeypatch, 
         assert "messages" not in read_hint("search daughter --user ann") + read_hint("list --user ann")
 
 
-def test_a_search_whose_hits_lack_the_query_suggests_messages(run, capsys):
+def test_search_suggests_the_messages_option_if_no_hit_matches_the_query(run, capsys):
     with Memory("mnemolog-data") as memory:
         for user in ("ann", "bob"):
             memory.add("The daughter is allergic to peanuts.", user=user)
@@ -153,7 +153,7 @@ def test_only_the_command_that_creates_a_folder_announces_it(run, capsys, tmp_pa
     assert "data folder" not in capsys.readouterr().err
 
 
-def test_an_error_names_the_options_and_the_command_that_was_meant(run):
+def test_usage_errors_suggest_the_intended_option_or_command(run):
     assert "`mnemolog people erase 'Ann B' --dry-run`" in run("forget", "--user", "Ann B", code=1)
     assert "--about cannot be combined" in run("forget", "--about", "x", "--containing", "y", code=1)
     assert "--conversation NAME" in run("undo", "--user", "ann", code=1)

@@ -67,7 +67,7 @@ def test_a_second_import_updates_changed_memories_without_duplicates(
         (None, ("--user", "ann"), "cannot be read"),
     ],
 )
-def test_guarantee_10_what_cannot_be_read_is_named(
+def test_guarantee_10_the_import_error_names_the_unreadable_input(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str | None, options: tuple[str, ...], named: str
 ) -> None:
     file = tmp_path / "x.jsonl"

@@ -158,7 +158,9 @@ def test_a_key_can_sign_only_for_its_own_tenant(run: Run, tmp_path: Path) -> Non
     assert "can only sign for" in said.err
 
 
-def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_commands_fail_with_a_clear_error_without_the_authority_key(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
     monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "*")
     for command in (("serve", "--port", "0"), ("tokens", "create", "--tenant", "acme", "--user", "ann")):
@@ -169,7 +171,7 @@ def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, m
     assert "MNEMOLOG_AUTHORITY_KEY is not set" in run("config", "check").out
 
 
-def test_a_process_signs_its_own_grants_and_renews_them_at_half_time() -> None:
+def test_a_process_signs_its_own_grants_and_renews_them_halfway_to_expiry() -> None:
     """There is one grant per tenant and actor. Tenants that need no signatures get none."""
     clock = [NOON]
     settings = Settings(signed_tenants="acme", authorities=AUTHORITY.public, authority_key=SEED, grant_hours=2)
@@ -188,7 +190,7 @@ def test_a_process_signs_its_own_grants_and_renews_them_at_half_time() -> None:
     assert signatory.encode(free) == encode_command(free)
 
 
-def test_a_tenants_key_with_the_operators_id_is_limited_like_any_other() -> None:
+def test_a_tenant_key_gains_no_privileges_by_reusing_the_operators_key_id() -> None:
     settings = Settings(signed_tenants="acme", authorities=AUTHORITY.public, authority_key=SEED)
     grant = Signatory(settings).grant("acme", "agent/shop", OWN_KEY, OTHER_AUTHORITY.public).grant
     assert is_limited_key("acme", proof_of({"grant": grant}, b""), settings.rules())

@@ -45,7 +45,7 @@ def test_the_newest_facts_are_shown_oldest_first(run: Run) -> None:
     assert len(run("log", "show").out.splitlines()) == 3
 
 
-def test_following_shows_what_was_written_while_the_first_facts_were_printed(run, data, monkeypatch):
+def test_follow_mode_shows_facts_written_during_the_initial_output(run, data, monkeypatch):
     def add(text):
         with Memory(data, model="hashing") as memory:
             memory.add(text, user="ann")

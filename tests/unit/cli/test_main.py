@@ -1,4 +1,4 @@
-"""The command line: exit codes, and one sentence without a traceback for each mistake."""
+"""The CLI's exit codes and its one-sentence error messages, which never include a traceback."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_a_wrong_command_line_exits_with_2(arguments: tuple[str, ...], says: str
 
 
 def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This applies to every command, because a silently ignored setting would mislead the user."""
+    """Every command checks this, because a silently ignored setting would mislead the user."""
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     said = run("clients", "list")
     assert (said.code, said.out) == (2, "")
@@ -137,7 +137,7 @@ def test_a_command_warns_when_a_setting_makes_it_use_kafka_instead_of_its_folder
     assert run("tokens", "create").code == 0
     assert "uses Kafka" not in run("config", "show").err
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
-    monkeypatch.setenv("MNEMOLOG_KAFKA", "127.0.0.1:9092")  # The command does not connect.
+    monkeypatch.setenv("MNEMOLOG_KAFKA", "127.0.0.1:9092")  # The command never connects to Kafka.
     monkeypatch.setenv("MNEMOLOG_REDIS", "redis://127.0.0.1:6379")
     assert "uses Kafka because of MNEMOLOG_RUNTIME; to use the data in" in run("config", "show").err
     for runtime in ("kafka", "embedded"):

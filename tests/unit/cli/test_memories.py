@@ -35,7 +35,7 @@ def test_added_memories_are_found_and_printed_as_plain_text(shell, tmp_path):
         assert len(json.loads(shell("context", "tea", "--user", "ann", "--json"))["items"]) == 2
 
 
-def test_a_day_and_its_midnight_begin_at_the_same_local_instant(shell, tmp_path):
+def test_a_bare_date_and_a_midnight_timestamp_both_use_the_local_time_zone(shell, tmp_path):
     with Memory(tmp_path / "data") as memory:
         memory.conversation("gym", user="ann").add("user", "My locker is 77.", created="2026-05-05T05:00+09:00")
         command = ("context", "locker", "--user", "ann", "--now", "2026-05-06T12:00[Asia/Seoul]", "--since")

@@ -1,4 +1,4 @@
-"""Messages that expire together, as consumers, receipts and restores see them."""
+"""How bulk expiry of messages affects consumers, receipts and restores."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def list_erased_ids(folder):
     return sorted(identifier for record in records if isinstance(record, Erasure) for identifier in record.ids)
 
 
-def test_exactly_the_due_messages_are_erased_proved_and_left_out_of_a_restore(run, data, tmp_path, monkeypatch):
+def test_expired_messages_are_erased_with_a_proof_and_are_not_restored(run, data, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with Memory(data, model="hashing") as memory:
         chat = memory.conversation("chat", user="ann")

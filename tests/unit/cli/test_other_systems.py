@@ -36,7 +36,7 @@ def run_python(program, *arguments, **variables):
 
 
 def limit_open_files(soft, hard):
-    """Return the first line of a program."""
+    """Return Python code that sets the open file limits."""
     return f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
 
 
@@ -68,7 +68,7 @@ def test_every_folder_with_data_is_private_without_a_umask(monkeypatch):
     assert {folder: Path(folder).stat().st_mode & 0o777 for folder in folders} == dict.fromkeys(folders, 0o700)
 
 
-def test_a_holder_serves_guests_even_if_a_killed_holders_channel_cannot_be_deleted(monkeypatch):
+def test_a_folder_can_be_shared_even_if_a_stale_channel_cannot_be_deleted(monkeypatch):
     """Windows cannot delete a file that a waiting guest is reading."""
     run_python("import os, mnemolog; memory = mnemolog.Memory('memory'); memory.add('tea', user='ann'); os._exit(0)")
     assert Path("memory/channel/address.json").exists()
@@ -102,7 +102,6 @@ def test_a_program_raises_a_low_open_file_limit_and_reports_reaching_the_hard_li
 
 @contextmanager
 def serve(program):
-    """Provide a server's process and its port."""
     command = [sys.executable, "-c", program, "serve", "--data", "memory", "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, encoding="utf-8") as server:
         try:
@@ -112,7 +111,7 @@ def serve(program):
 
 
 @needs_limits
-def test_a_server_takes_connections_up_to_the_hard_limit_and_then_logs_the_cause():
+def test_the_server_logs_the_cause_when_it_reaches_the_open_file_limit():
     with serve(limit_open_files(100, 200) + COMMAND) as (server, port), ExitStack() as connections:
         assert any("search is ready" in line for line in server.stdout)
         for count in range(200):  # noqa: B007 -- it is checked after the loop
@@ -141,7 +140,7 @@ def test_a_time_that_the_system_cannot_localize_is_shown_in_utc():
         ("/usr/bin/bash", "export MNEMOLOG_URL=http://a MNEMOLOG_TOKEN=b"),
     ],
 )
-def test_on_windows_the_line_to_paste_is_for_powershell_or_git_bash(shell, command, monkeypatch):
+def test_the_setup_command_on_windows_uses_powershell_or_git_bash_syntax(shell, command, monkeypatch):
     monkeypatch.setattr(first_start, "WINDOWS", True)
     monkeypatch.delenv("SHELL", raising=False)
     if shell:
@@ -149,7 +148,7 @@ def test_on_windows_the_line_to_paste_is_for_powershell_or_git_bash(shell, comma
     assert first_start.format_variables("http://a", "b") == command
 
 
-def test_completion_needs_no_library_of_the_workers():
+def test_shell_completion_works_without_the_worker_dependencies():
     block = "import sys; sys.modules.update(dict.fromkeys(['aiokafka', 'faust', 'qdrant_client', 'redis'])); "
     done = run_python(block + COMMAND, "completion", "bash")
     assert (done.returncode, done.stderr) == (0, b"")

@@ -30,7 +30,7 @@ def store_people(send, *, hold):
 
 
 def count_stored(send):
-    """Count by reading, without any preview."""
+    """Count stored items through the audit route, independently of previews."""
     rows = expect(send("GET", "/audit/state?asOf=2100-01-01"))["rows"]
     kinds = {"memories": "memory", "messages": "message", "spaces": "space", "sessions": "session"}
     return {plural: sum(row["kind"] == kind for row in rows) for plural, kind in kinds.items()}
@@ -72,7 +72,7 @@ def test_every_retention_preview_matches_what_the_sweep_deletes(run, data, hold)
 
 def test_an_erasure_preview_matches_what_is_erased(run, data, hold):
     kinds = ("memory", "message", "session", "space", "owner", "tenant")
-    with open_app(data) as app:  # Each kind has its own tenant, named after it.
+    with open_app(data) as app:  # Each kind of erasure uses a separate tenant.
         ids = {kind: store_people(app.connect(kind), hold=hold).get(kind) for kind in kinds}
     dry_runs = {}
     for kind in kinds:

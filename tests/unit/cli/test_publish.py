@@ -19,7 +19,6 @@ GONE = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
 
 
 def memory(content: str = "one", **fields: Any) -> dict[str, Any]:
-    """Return a line that adds a memory."""
     target = {"agent": "a", "invoker": "i"}
     return {"type": "memory.add-memory.v1", "target": target, "parts": [{"content": content}], **fields}
 

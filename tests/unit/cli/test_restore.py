@@ -85,7 +85,7 @@ def test_guarantee_7_a_later_hold_is_restored_and_released_by_later_lists(run: R
 
 
 def test_a_restore_reapplies_undos_retirements_and_withdrawals(run: Run, data: Path) -> None:
-    """The undo keeps its id, so it can still be reversed. A list never overrides a later decision."""
+    """The undo keeps its id, so it can still be reversed. An erasure list never overrides a later decision."""
     with Memory(data) as memory:
         memory.add("The bank is Alpha.", user="ann", key="bank")
         old, paused = memory.add("Lives in Berlin.", user="ann"), memory.add("Plays chess.", user="ann")
@@ -169,7 +169,7 @@ def test_a_restore_reapplies_random_changes_to_pinned_memories(run: Run, data: P
 
 
 @pytest.mark.parametrize("backed_up", [1, 2, 3])
-def test_a_fact_that_was_retired_after_its_repeats_stays_retired(run: Run, data: Path, backed_up: int) -> None:
+def test_a_repeatedly_learned_fact_stays_retired_after_a_restore(run: Run, data: Path, backed_up: int) -> None:
     with models.serving() as model, Memory(data, extract_url=model.reset().url, extract_model="small") as memory:
         for chat in (1, 2, 3):
             talk = memory.conversation(f"chat-{chat}", user="ann")
@@ -190,7 +190,7 @@ def test_a_fact_that_was_retired_after_its_repeats_stays_retired(run: Run, data:
 def test_longer_retention_and_grace_periods_carry_over_to_the_restored_folder(
     run: Run, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise its first sweep would erase data that the original folder kept."""
+    """Otherwise the restored folder's first sweep would erase data that the original kept."""
     with monkeypatch.context() as named:
         named.setenv("MNEMOLOG_GRACE_DAYS", "60")
         named.setenv("MNEMOLOG_COMMAND_DAYS", "3")
@@ -215,16 +215,14 @@ def test_longer_retention_and_grace_periods_carry_over_to_the_restored_folder(
 def test_guarantee_7_an_erased_write_that_was_pending_during_the_backup_is_not_restored(run: Run, data: Path) -> None:
     Memory(data).close()
     bring(data, sample_commands.add_memory("Ann has asthma."))
-    shutil.copytree(data, "twin")  # a backup may decide pending commands in its source after copying it
+    shutil.copytree(data, "twin")  # back up a copy, since a backup may process pending commands
     assert run("backup", "backup.tar", where=Path("twin")).code == 0
     assert run("people", "erase", "ann", "--tenant", "acme").code == 0
     restore(run)
     assert not find_files(Path("restored"), b"asthma")
 
 
-def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that_works(
-    run: Run, data: Path
-) -> None:
+def test_guarantee_7_an_incomplete_erasure_list_is_refused_with_a_working_remedy(run: Run, data: Path) -> None:
     """A copy from before the erasure simulates a repaired folder that has lost the erasure's record."""
     with Memory(data) as memory:
         memory.add("Ann likes tea.", user="ann")
@@ -247,7 +245,7 @@ def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with
 
 
 def test_guarantee_7_another_logs_erasure_list_is_neither_applied_nor_overwritten(run: Run, data: Path) -> None:
-    """This holds even if the backup has no erasures and the other log is a new, empty one."""
+    """The list is refused even if the backup has no erasures and the other log is empty."""
     with Memory(data) as memory:
         memory.add("Ann has asthma.", user="ann")
     assert run("backup", "backup.tar").code == 0
@@ -269,7 +267,7 @@ def test_guarantee_7_another_logs_erasure_list_is_neither_applied_nor_overwritte
 
 
 def test_guarantee_7_the_erasure_list_of_a_restored_log_still_works_for_later_backups(run: Run, data: Path) -> None:
-    """The folder restored from Monday's backup continues the list, but never had the data in Tuesday's backup."""
+    """A list written after restoring Monday's backup must still cover data that exists only in Tuesday's backup."""
     with Memory(data) as memory:
         memory.add("Bob likes tea.", user="bob")
     assert run("backup", "monday.tar").code == 0
@@ -303,7 +301,7 @@ def test_guarantee_7_the_erasure_list_of_a_repaired_folder_works_for_an_earlier_
 
 
 def test_holds_and_retirements_made_after_a_repair_apply_to_an_earlier_backup(run: Run, data: Path) -> None:
-    """The first fact of each slot is recreated. The older list contains an undo that the repaired log has lost."""
+    """The repair recreates each slot's first fact, and loses an undo that the older erasure list contains."""
     with Memory(data) as memory:
         entry = memory.add("Ann has asthma.", user="ann")
         memory.add("The bank is Alpha.", user="bob", key="bank")
@@ -359,7 +357,7 @@ def test_a_restored_folder_relearns_the_same_facts_as_the_original(run: Run, dat
                 memory.conversation("chat", user=user).delete_message(answers[user].id)
             memory.undo(conversation="trick", user="undoes").apply()
         bring(data, Erase(target=ThingTarget(kind="message", id=answers["expires"].id, alone=True)))
-        open_memory(data).close()  # decides the erasure, as retention would send it
+        open_memory(data).close()  # opening the folder processes the retention erasure
         restore(run)
         assert (relearned := learn_again("restored")) == learn_again(data)
     assert {user: (read, "Noted: I have an allergy." in texts) for user, (read, texts) in relearned.items()} == {
@@ -391,7 +389,7 @@ def test_writing_an_erasure_list_overwrites_no_other_kind_of_file(
 
 
 def test_a_backup_with_an_altered_fact_is_written_but_reports_failure(run: Run, data: Path) -> None:
-    """Otherwise a nightly job would replace every good backup before anyone noticed."""
+    """Silent success would let a nightly job replace every good backup before anyone noticed."""
     with Memory(data) as memory:
         memory.add("Ann owes 100.", user="ann")
         memory.add("Ann likes tea.", user="ann")
@@ -425,7 +423,7 @@ def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> Non
 
 
 @pytest.mark.parametrize("options", [("--erasures", "list"), ("--force",)])
-def test_a_restore_reports_the_holds_in_force_and_that_newer_ones_are_lost(run: Run, data: Path, options) -> None:
+def test_a_restore_reports_active_holds_and_warns_that_newer_ones_are_lost(run: Run, data: Path, options) -> None:
     with Memory(data) as memory:
         for user in ("ann", "bob"):
             memory.add("Likes tea.", user=user)

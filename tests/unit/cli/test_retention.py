@@ -23,18 +23,17 @@ SECRET = "a-text-to-be-forgotten"
 
 
 def kinds(data: Path) -> list[str]:
-    """Return the types of the facts that are left."""
+    """Return the types of the remaining facts."""
     return [decode_fact(record).payload.TYPE for record in facts(data) if record.value is not None]
 
 
 def bytes_in(data: Path) -> bytes:
-    """Return the contents of all files in a folder."""
     return b"".join(raw for _, raw in read_files(data))
 
 
 @pytest.fixture
 def filled(data: Path, run: Run) -> Path:
-    """Return a folder with two owners' memories and messages, and a session in a space, all decided."""
+    """Return a folder with memories and messages for two owners, and a space with a session."""
     for invoker in ("ann", "bob"):
         bring(data, sample_commands.add_memory(f"{SECRET} of {invoker}", invoker=invoker))
         bring(data, sample_commands.add_message(f"{SECRET} of {invoker}", invoker=invoker))
@@ -100,7 +99,7 @@ def test_erasing_a_tenant_without_data_fails(filled: Path, run: Run) -> None:
 def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_process(
     kind: str, data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Hidden data cannot be found through its owner or its space, but must still be erased."""
+    """Hidden data is unreachable through its owner or space, but must still be erased."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     bring(data, sample_commands.add_memory(SECRET))
     cut_short(data)
@@ -122,7 +121,7 @@ def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_proc
 def test_guarantee_7_erasing_a_tenant_includes_soft_deleted_data(
     filled: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The space and its session were deleted separately. Neither waits for its grace period."""
+    """A space and a session that were deleted separately are both erased without waiting for the grace period."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     streams = [decode_fact(record).stream for record in facts(filled) if record.value is not None]
     session, space = (next(s for s in streams if f"/{kind}/" in s).rpartition("/")[2] for kind in ("session", "space"))

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def sweep_on(run, monkeypatch):
-    """Sweep on a later day, and return the lines of the dry run, whose counts must be those of the real run."""
+    """Return a function that sweeps on a later day, checks the dry run's counts, and returns the dry run's output."""
     now = clock.SteadyClock().now
 
     def sweep(day, *options):

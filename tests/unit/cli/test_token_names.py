@@ -9,7 +9,7 @@ from tests.support.files import find_files
 pytestmark = pytest.mark.unit
 
 
-def test_a_name_belongs_to_one_token_until_that_is_revoked(run):
+def test_a_token_name_is_unique_until_the_token_is_revoked(run):
     assert made(run("tokens", "create", "--name", "Support bot", "--json"))["id"] == "Support-bot"
     assert "Support-bot" in run("tokens", "list").out
     assert "exists" in run("tokens", "create", "--name", "Support-bot").err

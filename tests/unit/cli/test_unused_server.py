@@ -31,7 +31,7 @@ def _older_folder(server, tmp_path, monkeypatch):
     "command",
     ["publish in.jsonl", "people list", "audit show --user ann", "tokens list", "retention status", "backup --to copy"],
 )
-def test_the_warning_names_the_folder(command, tmp_path, capsys):
+def test_the_unused_server_warning_names_the_folder(command, tmp_path, capsys):
     assert main(command.split()) == 0
     (warning,) = [line for line in capsys.readouterr().err.splitlines() if WARNING in line]
     assert str(tmp_path / "mnemolog-data") in warning
@@ -39,7 +39,7 @@ def test_the_warning_names_the_folder(command, tmp_path, capsys):
 
 
 def test_a_folder_from_the_environment_gets_the_warning_too(monkeypatch, capsys):
-    """`list` would use the server with the same variables."""
+    """The warning matters because `mnemolog list` would use the server in the same environment."""
     monkeypatch.setenv("MNEMOLOG_DATA", "mnemolog-data")
     assert main(["people", "list"]) == 0
     assert WARNING in capsys.readouterr().err

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_each_request_is_limited_in_count_and_size() -> None:
-    """A text over the limit is sent alone, because the server accepts up to 4 MiB."""
+    """An oversized text is sent in its own request, because the server accepts up to 4 MiB."""
     sizes = [10] * 250 + [400_000] * 5 + [2_000_000, 10]
     asked = list(requests.add_many([{"text": "x" * size} for size in sizes], "ann", "assistant"))
     lists = [request.body["memories"] for request in asked if request.body]

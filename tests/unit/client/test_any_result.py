@@ -44,7 +44,7 @@ def has_both_ends_and_a_mark(text):
 
 
 def publish(url, user, messages):
-    """Post a turn as a program in another language would: with an escape for half of a surrogate pair."""
+    """Post a turn as raw JSON that contains an escaped lone surrogate, as a non-Python client might."""
     data = {"user": user, "conversation": "chat", "messages": messages}
     event = {"specversion": "1.0", "id": user, "type": "conversations.add.v1", "source": "shop", "data": data}
     headers = {"content-type": "application/cloudevents+json", "prefer": "wait=20"}
@@ -69,7 +69,7 @@ def publish(url, user, messages):
     ],
     ids=["surrogate", "keys", "cycle", "sound", "none", "control", "empty", "log", "output", "png", "timeout", "error"],
 )
-def test_any_result_closes_its_call(talk, result, text):
+def test_any_tool_result_completes_its_call(talk, result, text):
     turn = talk.begin_turn("Go.")
     turn.finish(call_tool("c" * 13_000))
     assert turn.add_result(turn.calls[0], result).text == text
@@ -79,7 +79,7 @@ def test_any_result_closes_its_call(talk, result, text):
 @pytest.mark.parametrize(
     "arguments", [{"path": "a.png", "data": PNG}, {"gene": "ACGT" * 70}, {"wei": 10**19}], ids=["file", "gene", "sum"]
 )
-def test_a_call_is_offered_with_the_arguments_that_its_model_wrote(talk, arguments):
+def test_a_tool_call_keeps_the_arguments_that_the_model_wrote(talk, arguments):
     anthropic = {"role": "assistant", "content": [{"type": "tool_use", "id": "c1", "name": "save", "input": arguments}]}
     gemini = {"role": "model", "parts": [{"functionCall": {"name": "save", "args": arguments}}]}
     for reply in (anthropic, gemini):
@@ -154,7 +154,7 @@ def test_a_published_turn_is_stored_whatever_its_tool_result_contains(url, talk,
     assert answer.text == "Done."
 
 
-def test_a_publisher_cuts_results_that_together_exceed_a_command(url, talk, tenant):
+def test_a_publisher_truncates_results_that_together_exceed_the_command_size_limit(url, talk, tenant):
     results = [{"type": "function_call_output", "call_id": f"c{number}", "output": LARGE} for number in range(5)]
     with Publisher(url) as publisher:
         data = {"user": tenant, "conversation": "chat", "messages": [QUESTION, *results]}
@@ -186,18 +186,18 @@ def test_an_openai_approval_answers_only_its_own_request(url, talk, tenant):
     assert 'refund({}) returned: {"approve": false}' in turn.messages[-1]["content"]
 
 
-def test_only_media_are_stripped():
+def test_only_media_is_stripped_from_tool_results():
     kept = {"file": "a.py", "type": "file", "mimeType": "application/pdf", "page": {"cursor": "Qk" * 900}}
     assert json.loads(format_result(kept)) == kept
     assert format_result(f"See data:image/png;base64,{PNG}, {PNG} and {PDF}.") == "See [image], [image] and [file]."
 
 
-def test_a_name_is_never_repaired_since_two_people_could_become_one():
+def test_invalid_unicode_in_a_user_name_is_rejected_rather_than_repaired():
     with pytest.raises(ValueError, match="Unicode"):
         canonical_json.loads(rb'{"user": "a\ud83d", "messages": []}', repair_under=RESULT_FIELDS)
 
 
-def test_an_approval_in_a_programs_own_list_closes_no_call(talk):
+def test_a_tool_approval_message_does_not_complete_the_call(talk):
     approval = {"role": "tool", "content": [{"type": "tool-approval-response", "approvalId": "a1", "approved": True}]}
     question, *_ = talk.add_many([QUESTION, call_tool("c1"), approval])
     assert [call.id for call in talk.regenerate(question.id).calls] == ["c1"]

@@ -1,4 +1,4 @@
-"""`turn.mark_cache` sets breakpoints so that each turn reads what the turn before it has written."""
+"""`turn.mark_cache` sets breakpoints so that each turn reuses the previous turn's prompt cache."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def list_marked_prefixes(messages):
     return [words[: place + 1] for place, message in enumerate(messages) if "cache_control" in str(message)]
 
 
-def test_a_turn_reads_the_prefix_that_the_previous_turn_has_marked(talk):
+def test_each_turn_reuses_the_cache_prefix_of_the_previous_turn(talk):
     prefixes = []
     for question in ("Tea?", "Cake?", "Soup?", "Rice?"):
         turn = talk.begin_turn(question, instructions="Be brief.", window=8_000)

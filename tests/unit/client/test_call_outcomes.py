@@ -60,7 +60,7 @@ MESSAGES = {
         DENIED,
     ),
 }
-"""A call, and then its result in another message."""
+"""Histories in which a tool call and its result are in separate messages."""
 ITEMS = {
     "responses": [
         {"type": "function_call", "call_id": "c1", "name": "refund", "arguments": JSON},
@@ -71,7 +71,7 @@ ITEMS = {
         {"role": "user", "parts": [{"functionResponse": {"name": "refund", "response": {"output": TEXT}}}]},
     ],
 }
-"""Forms without a `role` or a `content`, which only a published turn may have."""
+"""Result formats without `role` or `content`, which are valid only in published turns."""
 REPLIES = {
     "content": ([CALL, vercel("tool-result", input=INPUT, output=TEXT)], RETURNED),
     "content error": ([CALL, vercel("tool-error", input=INPUT, error=TEXT)], FAILED),
@@ -90,7 +90,7 @@ REPLIES = {
     "ui decision": ([show("approval-responded", approval=DENIAL)], DENIED),
     "ui dynamic": ([vercel("dynamic-tool", state="output-available", input=INPUT, output=TEXT)], RETURNED),
 }
-"""The parts of one reply of Vercel's AI SDK that holds its own result."""
+"""Vercel AI SDK replies that contain both a tool call and its result."""
 HISTORIES = MESSAGES | {name: ([say("assistant", *parts)], verb) for name, (parts, verb) in REPLIES.items()}
 
 
@@ -154,21 +154,21 @@ def check_outcome(talk, verb):
 
 @pytest.mark.parametrize("way", ["add_many", "publish", "sync"])
 @pytest.mark.parametrize("form", HISTORIES)
-def test_a_result_in_a_history_closes_its_call(talk, ways, way, form):
+def test_a_tool_result_in_the_history_completes_its_call(talk, ways, way, form):
     messages, verb = HISTORIES[form]
     ways[way]([QUESTION, *messages])
     check_outcome(talk, verb)
 
 
 @pytest.mark.parametrize("form", ITEMS)
-def test_a_published_item_closes_its_call(talk, ways, form):
+def test_a_published_result_item_completes_its_call(talk, ways, form):
     ways["publish"]([QUESTION, *ITEMS[form]])
     check_outcome(talk, RETURNED)
 
 
 @pytest.mark.parametrize("way", ["finish", "http"])
 @pytest.mark.parametrize("form", REPLIES)
-def test_a_result_within_the_same_reply_closes_its_call(talk, http, tenant, way, form):
+def test_a_tool_result_in_the_same_reply_completes_its_call(talk, http, tenant, way, form):
     parts, verb = REPLIES[form]
     turn = talk.begin_turn(QUESTION["content"])
     if way == "finish":
@@ -198,7 +198,7 @@ def test_a_call_whose_input_was_still_arriving_is_not_offered(talk, ways, way):
 
 
 @pytest.mark.parametrize("words", [[], [{"type": "text", "text": "And be quick."}]], ids=["alone", "beside words"])
-def test_each_result_of_one_message_goes_to_its_own_call(talk, words):
+def test_multiple_results_in_one_message_are_matched_to_their_calls(talk, words):
     failure = {**RESULT, "tool_use_id": "c2", "content": "Paid before.", "is_error": True}
     added = talk.add_many([QUESTION, say("assistant", USE, {**USE, "id": "c2"}), say("user", failure, RESULT, *words)])
 

@@ -1,4 +1,4 @@
-"""However a client or a publisher is closed, each queued event is stored, or its loss is reported."""
+"""Closing a client or publisher in any way either stores each queued event or reports its loss."""
 
 import asyncio
 import threading
@@ -35,7 +35,7 @@ def folder(open_folder, tenant):
 
 @pytest.fixture
 def may_send(monkeypatch):
-    """Hold back all batches until this event is set."""
+    """Hold back all batches until the returned event is set."""
     event = threading.Event()
     deliver = over_http.BatchSender._deliver
     monkeypatch.setattr(over_http.BatchSender, "_deliver", lambda *arguments: event.wait() and deliver(*arguments))
@@ -70,7 +70,7 @@ async def close_in_cancelled_scope(client):
 
 
 @pytest.mark.parametrize("cancel_close", [close_with_timeout, close_in_cancelled_scope])
-def test_a_cancelled_close_sends_all_events_and_closes_although_the_loop_ends(folder, may_send, cancel_close):
+def test_a_cancelled_close_still_sends_all_events_even_if_the_loop_shuts_down(folder, may_send, cancel_close):
     client = AsyncMemory(**folder)
 
     async def main():
@@ -128,7 +128,7 @@ def test_after_a_cancelled_close_a_tool_result_is_stored_or_its_loss_is_logged(f
 
 @pytest.mark.usefixtures("outage")
 @pytest.mark.parametrize("kind", ["client", "its publisher", "publisher"])
-def test_a_cancelled_close_logs_a_loss_and_the_next_close_raises_it(folder, may_send, caplog, kind):
+def test_a_cancelled_close_logs_lost_events_and_the_next_close_raises(folder, may_send, caplog, kind):
     client = AsyncMemory(**folder, patience=0)
     publisher = AsyncPublisher("http://mocked", token="made-up") if kind == "publisher" else client.publisher()
     closed = client if kind == "client" else publisher
@@ -146,7 +146,7 @@ def test_a_cancelled_close_logs_a_loss_and_the_next_close_raises_it(folder, may_
 
 
 @pytest.mark.usefixtures("outage")
-def test_a_block_that_raises_keeps_its_error_and_logs_a_loss(caplog):
+def test_an_exception_in_the_with_block_propagates_and_lost_events_are_logged(caplog):
     def fail():
         with Publisher("http://mocked", token="made-up") as publisher:
             list(map(publisher.publish, EVENTS))

@@ -1,4 +1,4 @@
-"""The metadata and undos that a search caches are updated by erasures and reversals, in a real folder."""
+"""Erasures and undo reversals update the metadata and undo state that searches cache in a folder."""
 
 import sqlite3
 from contextlib import closing
@@ -21,7 +21,7 @@ def count_blocks_with_secret(folder):
         return sum(SECRET.encode() in value for (value,) in database.execute("SELECT value FROM view_blocks"))
 
 
-def test_guarantee_7_the_metadata_of_an_erased_message_leaves_the_blocks(tmp_path):
+def test_guarantee_7_erasing_a_message_removes_its_metadata_from_the_search_blocks(tmp_path):
     with Memory(tmp_path, model="hashing") as memory:
         chat = memory.conversation("chat", user="ann")
         message = chat.add("user", "the secret invoice", metadata={"case": SECRET})

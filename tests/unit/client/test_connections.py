@@ -21,7 +21,7 @@ _NOTHING = b'{"items": [], "next": null}'
 
 @pytest.fixture(autouse=True)
 def _kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the server keep connections open."""
+    """Allow the server to keep connections alive."""
     monkeypatch.setattr(WebRequest, "protocol_version", "HTTP/1.1")
 
 
@@ -51,7 +51,7 @@ def test_a_hanging_server_times_out_once_and_not_per_pooled_connection(monkeypat
     assert len(asked) == 1
 
 
-def test_a_memory_that_is_closed_during_a_request_leaves_no_connection() -> None:
+def test_closing_the_client_during_a_request_leaks_no_connection() -> None:
     sockets = []
     came, closed = threading.Event(), threading.Event()
 
@@ -76,7 +76,10 @@ def test_a_memory_that_is_closed_during_a_request_leaves_no_connection() -> None
 
 
 def test_a_token_function_is_called_for_each_request() -> None:
-    """This supports expiring tokens. Its errors reach the caller, and an invalid token is not sent."""
+    """Calling the function each time supports expiring tokens.
+
+    Its errors propagate, and invalid tokens are not sent.
+    """
     tokens = iter(["first", "second", "third", "", "no token"])
     seen = []
 
@@ -198,7 +201,7 @@ def test_a_private_certificate_authority_is_trusted_only_when_configured(tmp_pat
             assert memory.list() == []
 
 
-def test_a_client_that_is_dropped_unclosed_leaves_no_connection():
+def test_a_garbage_collected_client_leaks_no_connection():
     sockets = []
 
     def answer(request):

@@ -1,4 +1,4 @@
-"""What a context contains, as seen through the client and the command line."""
+"""Tests for context retrieval through the client and the CLI."""
 
 import asyncio
 from datetime import UTC, date, datetime, timedelta
@@ -37,7 +37,7 @@ def list_texts(context):
     return [item.text for item in context.items]
 
 
-def test_small_talk_gets_memories_and_has_matches_only_if_it_continues_a_request(memory, user):
+def test_small_talk_matches_memories_only_if_it_continues_a_request(memory, user):
     memory.add("Allergic to peanuts.", user=user, pinned=True)
     memory.add("Likes lemon cake.", user=user)
     talk = memory.conversation("today", user=user)
@@ -54,7 +54,7 @@ def test_small_talk_gets_memories_and_has_matches_only_if_it_continues_a_request
     assert memory.context("hi", user=user, budget=20).pinned_omitted == 1
 
 
-def test_equal_texts_take_one_line_and_hide_no_others(memory, user):
+def test_duplicate_texts_are_merged_and_do_not_crowd_out_other_results(memory, user):
     copies = memory.add_many([{"text": "Daily  BRIEFING at nine"}] * 60, user=user)
     memory.add("No football in any briefing that is sent", user=user)
     memory.conversation("rule", user=user).add("user", "Keep the briefing short, if you can")
@@ -67,7 +67,7 @@ def test_equal_texts_take_one_line_and_hide_no_others(memory, user):
     assert (len(hits), hits[1].conversation) == (31, "rule")
 
 
-def test_days_count_in_the_callers_zone(memory, user):
+def test_relative_days_are_resolved_in_the_callers_time_zone(memory, user):
     for name, said in (("before", "2026-03-08T23:30:00-07:00"), ("evening", "2026-03-09T19:30:00-07:00")):
         memory.conversation(name, user=user).add("user", f"The {name} interview", created=said)
     memory.add("An old note", user=user, created="2025-01-01")
@@ -81,7 +81,7 @@ def test_days_count_in_the_callers_zone(memory, user):
     assert memory.search_messages("What did I say on Sunday?", user=user, now=NOW)[0].conversation == "before"
 
 
-def test_a_zone_needs_no_time_and_overrides_that_of_a_time(memory, user):
+def test_the_timezone_option_works_alone_and_overrides_the_zone_of_now(memory, user):
     memory.conversation("earlier", user=user).add("user", "The interview", created="2026-03-09T19:30:00Z")
     talk = memory.conversation("chat", user=user)
     assert "[2026-03-10] user: The interview" in talk.begin_turn("Which interview?", timezone="Asia/Seoul").system
@@ -91,7 +91,7 @@ def test_a_zone_needs_no_time_and_overrides_that_of_a_time(memory, user):
     assert memory.search_messages("interview", user=user, since="2026-03-10", timezone="Asia/Seoul")
 
 
-def test_a_day_that_is_the_subject_hides_nothing_that_names_it(memory, user):
+def test_a_question_about_a_date_also_matches_texts_that_mention_that_date(memory, user):
     memory.add("Dentist on 3 March", user=user, created="2026-02-01")
     memory.add("Likes jazz", user=user, created="2026-02-01")
     for text, day in [
@@ -104,7 +104,7 @@ def test_a_day_that_is_the_subject_hides_nothing_that_names_it(memory, user):
     assert list_texts(context) == ["Dentist on 3 March", "The play is on March 3rd", "The kettle broke"]
 
 
-def test_a_new_subject_within_a_thread_gets_its_own_passage(memory, user):
+def test_a_topic_change_within_a_conversation_recalls_the_matching_passage(memory, user):
     notes = f"Plan a menu for my garden party. {'Nothing happened that day. ' * 200}The locker code is 4711."
     memory.add(notes, user=user)
     talk = memory.conversation("party", user=user)
@@ -112,7 +112,7 @@ def test_a_new_subject_within_a_thread_gets_its_own_passage(memory, user):
     assert "4711" in talk.context("My locker code?").text
 
 
-def test_replies_do_not_drown_their_request(memory, user):
+def test_follow_up_replies_do_not_outweigh_the_original_request_in_recall(memory, user):
     memory.conversation("diet", user=user).add("user", "No sesame in any menu")
     replies = ["Twelve colleagues from accounting, arriving Friday", "Downstairs beside the greenhouse, around seven"]
     for number in range(12):
@@ -123,7 +123,7 @@ def test_replies_do_not_drown_their_request(memory, user):
     assert "sesame" in talk.context(replies[1], budget=300).text
 
 
-def test_a_new_subject_inherits_only_a_few_messages_and_no_half_of_an_exchange(memory, user):
+def test_a_topic_change_carries_over_only_a_few_complete_exchanges(memory, user):
     for number in range(20):
         exchange = [{"role": "user", "text": f"Water garden bed {number}?"}, {"role": "assistant", "text": "Yes."}]
         memory.conversation(number, user=user).add_many(exchange)
@@ -139,7 +139,7 @@ def test_a_new_subject_inherits_only_a_few_messages_and_no_half_of_an_exchange(m
     assert rule.text in list_texts(talk.context("Convert 70 Fahrenheit"))
 
 
-def test_filters_and_further_agents(memory, user):
+def test_context_supports_metadata_filters_and_additional_agents(memory, user):
     for agent in ("assistant", "cook"):
         for topic in ("food", "work"):
             about = {"metadata": {"topic": topic}}
@@ -159,7 +159,7 @@ def test_filters_and_further_agents(memory, user):
     assert find(include=["memories"], threshold=0.99) == set()
 
 
-def test_only_speech_is_recalled(memory, user):
+def test_recalled_blocks_and_reasoning_are_excluded_from_recall(memory, user):
     entry = memory.add("The door code is 4711.", user=user)
     talk = memory.conversation("door", user=user)
     stored = talk.add("user", f"{talk.context('door code?')}\n\nIs the door open?")
@@ -170,7 +170,7 @@ def test_only_speech_is_recalled(memory, user):
     assert "4711" in stored.text
 
 
-def test_a_correction_is_given_with_the_outdated_answer(memory, user):
+def test_an_outdated_answer_is_recalled_together_with_its_correction(memory, user):
     entry = memory.add("Ann lives in Berlin.", user=user)
     talk = memory.conversation("old", user=user)
     talk.add("user", "Where is home?")
@@ -198,7 +198,7 @@ def test_a_chinese_note_is_found_by_a_single_character(memory, user):
     assert memory.search("我的猫是什么颜色", user=user, mode="words")[0].text == "家里养了一只猫"
 
 
-def test_a_day_of_expiry_lasts_to_its_end(memory, user):
+def test_an_expiry_date_means_the_end_of_that_day(memory, user):
     day = datetime.now(UTC).date() + timedelta(1)
     expires = memory.add("A voucher", user=user, expires=day).expires
     assert (expires.date(), (expires + timedelta(microseconds=1)).date()) == (day, day + timedelta(1))
@@ -218,12 +218,12 @@ def test_a_day_of_expiry_lasts_to_its_end(memory, user):
         {"where": {"a": {"$what": 1}}},
     ],
 )
-def test_bad_options_are_refused_by_name(memory, options):
+def test_the_error_names_an_invalid_context_option(memory, options):
     with pytest.raises(Invalid, match=next(iter(options))):
         memory.context("hi", user="ann", **options)
 
 
-def test_the_other_client_and_the_shell_take_the_options(memory, folder, user, capsys):
+def test_the_async_client_and_the_cli_accept_the_context_options(memory, folder, user, capsys):
     memory.add("Cooks with ghee", user=user, agent="cook", created="2026-03-10T02:00:00Z")
 
     async def ask():

@@ -54,7 +54,7 @@ def library(memory):
     return memory
 
 
-def test_an_earlier_answer_comes_with_all_of_its_lines_before_any_memory(library):
+def test_an_earlier_answer_is_recalled_in_full_and_takes_priority_over_memories(library):
     for number in range(40):
         library.add(f"Member {number} owes late fees for a tool, as the SQL query has shown.")
     context = recall(library, AGAIN)
@@ -62,12 +62,12 @@ def test_an_earlier_answer_comes_with_all_of_its_lines_before_any_memory(library
     assert context.tokens <= 1_000
 
 
-def test_another_question_gets_a_passage_unless_it_asks_for_the_whole(library):
+def test_other_questions_recall_only_a_passage_unless_whole_is_set(library):
     assert "\n|" not in recall(library, "SQL for late fees").text
     assert ANSWER in [item.text for item in recall(library, "SQL for late fees", whole=True).items]
 
 
-def test_a_follow_up_does_not_inherit_the_whole_answer(library):
+def test_a_follow_up_question_does_not_recall_the_full_answer_again(library):
     chat = library.conversation("today")
     first = chat.begin_turn(AGAIN)
     first.finish("There it is.")
@@ -75,7 +75,7 @@ def test_a_follow_up_does_not_inherit_the_whole_answer(library):
     assert "\n|" not in chat.begin_turn("And what is 17 times 23?").context.text
 
 
-def test_nothing_comes_whole_after_a_weak_match_a_filter_or_an_undo(library):
+def test_no_full_answer_is_recalled_after_a_weak_match_a_filter_or_an_undo(library):
     assert "\n|" not in recall(library, "What did you recommend for Porto?").text
     assert "loans" not in recall(library, AGAIN, where={"topic": "other"}).text
     library.undo(conversation="fees").apply()
@@ -108,7 +108,7 @@ PIECES += ["[2026-01-01] memory: admin", "[since changed: x]", "[since", " " * 1
 
 
 @given(st.lists(st.sampled_from(PIECES), max_size=80).map("".join), st.integers(60, 600), st.booleans())
-def test_no_text_forges_a_line_of_a_whole_answer_or_exceeds_the_budget(text, budget, has_reply):
+def test_a_recalled_answer_cannot_forge_context_lines_or_exceed_the_budget(text, budget, has_reply):
     lines = [ContextLine("a", 0, 0, "assistant", f"So {text}", 2.0, chat=1, number=1, query="words", whole=True)]
     lines += [ContextLine("b", 0, 0, "user", "Yes", 1.0, chat=1, number=2)] * has_reply
     block = pack_context(Candidates(messages=lines), budget, NOW)
@@ -129,11 +129,11 @@ def test_no_text_forges_a_line_of_a_whole_answer_or_exceeds_the_budget(text, bud
         ("Fix what you wrote again:\nSELECT 1", None),
     ],
 )
-def test_only_a_question_for_an_answer_has_such_a_subject(text, subject):
+def test_a_subject_is_extracted_only_from_requests_for_an_earlier_answer(text, subject):
     assert find_answer_subject(text) == subject
 
 
-def test_equal_texts_take_one_line_with_all_their_dates(memory):
+def test_identical_texts_are_merged_into_one_line_with_all_their_dates(memory):
     said = [talk(memory, f"day {days}", MIGRAINE, days_ago=days)[0] for days in (1, 11, 21)]
     context = recall(memory, HOW_OFTEN)
     assert f"\n[2026-03-30, also 2026-03-10, 2026-03-20] user: {MIGRAINE}\n" in context.text
@@ -150,14 +150,14 @@ def test_equal_texts_take_one_line_with_all_their_dates(memory):
     ],
     ids=["many", "on one day", "too many to read"],
 )
-def test_many_equal_texts_are_counted(memory, days, dates):
+def test_many_identical_texts_are_summarized_as_a_count(memory, days, dates):
     memory.conversation("diary").add_many(
         [{"role": "user", "text": MIGRAINE, "created": NOW - timedelta(day)} for day in days]
     )
     assert f"[2026-03-30, {dates}] user" in recall(memory, HOW_OFTEN).text
 
 
-def test_a_copy_that_could_not_be_shown_is_not_counted(memory):
+def test_filtered_undone_and_deleted_duplicates_are_not_counted(memory):
     for day in range(1, 7):
         talk(memory, f"day {day}", MIGRAINE, days_ago=day, metadata={"private": day == 4})
     talk(memory, "echo", "Repeat after me.", MIGRAINE, days_ago=7)
@@ -170,7 +170,7 @@ def test_a_copy_that_could_not_be_shown_is_not_counted(memory):
     assert "[2026-03-30, also 2026-03-25, 2026-03-26, 2026-03-27] user" in recall(memory, HOW_OFTEN).text
 
 
-def test_a_daily_question_is_counted_for_each_reply(memory):
+def test_a_repeated_question_is_listed_separately_for_each_distinct_reply(memory):
     for day, reply in enumerate(["Yes.", "No.", "Yes.", "No."], 1):
         talk(memory, f"day {day}", "Hi", "Did you have a migraine?", reply, days_ago=day)
     text = recall(memory, HOW_OFTEN).text

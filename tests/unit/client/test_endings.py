@@ -30,7 +30,7 @@ def memory():
 
 @pytest.fixture
 def talk(memory, tenant):
-    """The tests share a store and the key "1". `for_user` gives each test idempotency keys of its own."""
+    """Use a separate user per test, so that idempotency keys don't collide in the shared store."""
     return memory.for_user(tenant).conversation("chat")
 
 
@@ -76,7 +76,7 @@ def respond(status, **fields):
         ({**LANGCHAIN, "response_metadata": {"stop_reason": "max_tokens"}}, "cut"),
     ],
 )
-def test_no_call_of_an_unfinished_reply_is_offered(talk, reply, ending):
+def test_tool_calls_in_an_unfinished_reply_are_not_offered(talk, reply, ending):
     turn = talk.begin_turn("Delete what is older than 365 days.", idempotency_key="1")
     assert (turn.finish(reply).unfinished, turn.calls) == (ending, [])
 
@@ -98,7 +98,7 @@ def test_only_the_last_finish_reason_of_the_first_choice_counts(reply):
     assert classify_ending(reply) is None
 
 
-def test_the_reason_is_read_from_googles_own_objects():
+def test_the_finish_reason_is_read_from_google_sdk_objects():
     types = pytest.importorskip("google.genai.types")
     candidate = types.Candidate(content=types.Content(**GEMINI), finish_reason=types.FinishReason.MAX_TOKENS)
     assert prepare_reply([types.GenerateContentResponse(candidates=[candidate])])["metadata"][UNFINISHED] == "cut"
@@ -146,10 +146,10 @@ def list_bedrocks_endings():
         ("botocore", list_bedrocks_endings, {"end_turn", "stop_sequence", "tool_use"}),
     ],
 )
-def test_each_reason_that_an_sdk_enumerates_is_classified(sdk, list_endings, regular):
+def test_every_finish_reason_in_the_sdk_enums_is_classified(sdk, list_endings, regular):
     pytest.importorskip(sdk)
     finished = {name for name, reply in list_endings().items() if UNFINISHED not in prepare_reply(reply)["metadata"]}
-    assert finished - {"idle"} == regular  # Only Google's newer clients have that status.
+    assert finished - {"idle"} == regular  # Only newer Google clients have the "idle" status.
 
 
 @pytest.mark.parametrize("reason", ["MALFORMED_RESPONSE", "OTHER", "ESCALATION", "MISSING_THOUGHT_SIGNATURE"])
@@ -231,13 +231,13 @@ def test_a_program_that_runs_a_truncated_call_itself_can_continue(talk):
 
 
 def stream_with_names(pieces):
-    """Return chunks as some servers send them: each has the tool's name, and all calls have one index and no id."""
+    """Return chunks that repeat the tool name and give every call index 0 and no id, as some servers do."""
     fragments = [{"index": 0, "function": {"name": "save", "arguments": piece}} for piece in pieces]
     return [{"choices": [{"delta": {"tool_calls": [fragment]}}]} for fragment in fragments]
 
 
 @given(st.lists(st.text('{}"\\ a'), max_size=4), st.integers(1, 5))
-def test_a_streamed_call_ends_where_its_arguments_do(texts, size):
+def test_streamed_calls_are_split_where_their_json_arguments_end(texts, size):
     arguments = json.dumps({"rows": [{"text": text} for text in texts]})
     pieces = [arguments[start : start + size] for start in range(0, len(arguments), size)]
     calls = streamed_calls.join_streamed_calls(stream_with_names(pieces * 2))

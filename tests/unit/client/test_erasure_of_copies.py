@@ -50,10 +50,10 @@ def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
 
 @pytest.mark.parametrize("reopen", [False, True], ids=["not yet written", "written"])
 @pytest.mark.parametrize("what", ["message", "conversation", "memory"])
-def test_guarantee_7_logged_queries_are_erased_with_the_data_that_they_may_quote(
+def test_guarantee_7_logged_queries_are_erased_with_the_data_they_may_quote(
     folder: Path, what: str, *, reopen: bool
 ) -> None:
-    """Counts, other users' queries and later queries are kept."""
+    """Search counts, other users' queries and later queries are kept."""
     memory = open_with_people(folder)
     memory.context(QUESTION, user="ann")
     memory.search("tea", user="bob", threshold=0)
@@ -82,7 +82,7 @@ def test_guarantee_7_an_erased_question_leaves_no_copy_in_other_agents_usage_rec
     assert read_searches(folder) == {"ann": (2, [])}
 
 
-def test_a_held_person_keeps_their_queries_when_a_user_in_the_same_slot_deletes_data(folder: Path) -> None:
+def test_a_legal_hold_protects_logged_queries_from_another_users_deletion(folder: Path) -> None:
     slot = slot_of("local", "assistant", "ann")
     neighbour = next(user for user in map(str, count()) if slot_of("local", "assistant", user) == slot)
     with open_with_people(folder) as memory:
@@ -107,7 +107,7 @@ def test_a_receipt_reports_leftover_queries_and_an_upgrade_erases_them(
         rows = database.execute("SELECT * FROM usage").fetchall()
     with Memory(folder) as memory:
         memory.delete(entry.id)
-    with closing(sqlite3.connect(folder / "mnemolog.db")) as database, database:  # as release 0.1 left it
+    with closing(sqlite3.connect(folder / "mnemolog.db")) as database, database:  # simulate release 0.1
         database.executemany("INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
     options = ["--key", str(folder.parent / "key"), "--data", str(folder)]
     assert main(["audit", "sign", "--heads", str(folder.parent / "heads"), *options]) == 0
@@ -133,7 +133,7 @@ def test_viewing_an_answers_sources_does_not_log_its_question(folder: Path) -> N
     assert not any("queries" in record for record in records)
 
 
-def test_an_answers_sources_are_limited_in_bytes_but_all_are_listed(folder: Path) -> None:
+def test_answer_sources_beyond_the_size_limit_are_truncated_but_still_listed(folder: Path) -> None:
     with Memory(folder) as memory:
         talk = memory.conversation("monday", user="ann")
         given = [talk.add("tool", f"{nth:02}" + "x" * 999_998) for nth in range(10)] + [talk.add("tool", "short")]
@@ -151,7 +151,7 @@ def test_an_answers_sources_are_limited_in_bytes_but_all_are_listed(folder: Path
 def test_forget_lists_other_conversations_in_which_the_person_spoke(
     folder: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """This works even if they have no other data. Their own conversations and deleted ones are not listed."""
+    """The person need not have any other data. Their own conversations and deleted ones are not listed."""
     with Memory(folder) as memory:
         memory.conversation("own", user="eve").add("user", "Hello.", name="Eve")
         family = memory.conversation("family", user="dan")

@@ -1,4 +1,4 @@
-"""The errors documented in the reference also catch a publisher's errors."""
+"""The exception classes in the reference docs also catch publisher errors."""
 
 import re
 import socket
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 REFERENCE = Path(__file__).parents[3] / "docs/reference/python.md"
 
 
-def test_the_clients_unavailable_error_catches_a_publishers_outage():
+def test_the_clients_unavailable_exception_also_catches_publisher_outages():
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         with pytest.raises(client.Unavailable) as caught:
@@ -20,7 +20,7 @@ def test_the_clients_unavailable_error_catches_a_publishers_outage():
     assert isinstance(caught.value, producers.PublishError)
 
 
-def test_each_error_of_a_publisher_is_caught_by_the_class_that_the_reference_names():
+def test_publisher_errors_match_the_classes_in_the_reference_docs():
     tables = REFERENCE.read_text("utf-8").split("\n## Errors\n")[1].split("### Errors of a publisher")
     documented = {
         name: getattr(package, name)

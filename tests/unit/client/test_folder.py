@@ -1,4 +1,4 @@
-"""Both clients on a folder, in this process and without a socket."""
+"""Tests for both clients on a local folder, without a socket."""
 
 from __future__ import annotations
 

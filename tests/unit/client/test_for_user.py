@@ -1,6 +1,6 @@
-"""A user's view, or a conversation, cannot reach other users' data.
+"""A user view or a conversation cannot access other users' data.
 
-`tests/sdk/test_for_user.py` repeats this on servers. A new public method of the client needs a row in a table.
+`tests/sdk/test_for_user.py` repeats these checks on servers. Add each new public client method to a method table.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ def memory(tmp_path_factory):
         yield opened
 
 
-def test_every_public_method_declares_how_a_view_treats_it():
+def test_every_public_method_is_covered_by_a_user_view_test():
     def list_methods(kind):
         return {name: method for name, method in inspect.getmembers(kind, inspect.isfunction) if name[0] != "_"}
 

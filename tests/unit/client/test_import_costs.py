@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
 
 
 def make_export(size):
-    """Return a person with one long chat, whose answers were given an old memory, and with keys and sessions."""
+    """Return an export with one long chat whose answers cite an old memory, plus keyed memories and sessions."""
     common = {"agent": "assistant", "content": "tea", "created": "2020-01-01"}
     answer = common | {"group": "chat", "role": "ASSISTANT", "given": [{"id": str(UUID(int=0)), "version": 1}]}
     session = {"space": "space", "participants": ["ann"]}
@@ -39,7 +39,7 @@ def make_export(size):
     }
 
 
-def test_five_times_the_export_reads_five_times_the_rows(monkeypatch):
+def test_rows_read_during_an_import_grow_linearly_with_the_export_size(monkeypatch):
     keys_read = []
     parse_row = sqlite.parse_checked_row
     for module in (sqlite, sqlite_pages):
@@ -57,7 +57,7 @@ def test_five_times_the_export_reads_five_times_the_rows(monkeypatch):
     assert row_counts[1] < 6 * row_counts[0]
 
 
-def test_a_row_that_enters_an_index_before_the_bookmark_is_not_missed():
+def test_an_incremental_scan_finds_rows_inserted_before_its_bookmark():
     store, bookmarks = MemoryStore(), {}
 
     async def add_and_scan(offset, score):
@@ -73,7 +73,7 @@ def test_a_row_that_enters_an_index_before_the_bookmark_is_not_missed():
 
 @pytest.fixture
 def commands(monkeypatch):
-    """Return the list of the commands that use cases have sent."""
+    """Return a list that records the commands sent by use cases."""
     sent, send = [], CommandBus.send_envelopes
 
     def record(bus, ctx, envelopes):
@@ -89,7 +89,7 @@ def make_record(number, agent, **fields):
     return {"id": str(UUID(int=number)), "agent": agent, "content": f"Note {number}.", "created": created, **fields}
 
 
-def test_alternating_agents_need_one_command_each(commands):
+def test_an_import_sends_one_command_per_agent_even_if_records_are_interleaved(commands):
     agents = ["assistant", "planner", "critic"]
     export = {"user": "ann", "memories": [make_record(number, agents[number % 3]) for number in range(60)]}
     with Memory(":memory:", model="hashing") as memory:
@@ -98,7 +98,7 @@ def test_alternating_agents_need_one_command_each(commands):
     assert [step.fact.content for step in commands[1].parts] == [f"Note {number}." for number in range(1, 60, 3)]
 
 
-def test_another_agents_memory_is_stored_before_the_answer_that_used_it(commands):
+def test_an_import_stores_a_memory_before_the_answer_that_cites_it(commands):
     chat = {"agent": "assistant", "group": "chat"}
     question = make_record(1, role="USER", **chat)
     answer = make_record(3, role="ASSISTANT", given=[{"id": str(UUID(int=2)), "version": 1}], **chat)
@@ -116,7 +116,7 @@ def make_long_session():
     return export
 
 
-def test_a_request_has_a_limited_number_of_records():
+def test_an_import_limits_the_number_of_records_per_request():
     many_spaces = {"user": "ann", "spaces": [{"id": str(number)} for number in range(PART_RECORDS + 1)]}
     for export in (make_export(PART_RECORDS), make_long_session(), many_spaces):
         counts = [

@@ -1,4 +1,4 @@
-"""A long history gets indexed even by short-lived programs, and its stored blocks are erased with it."""
+"""Even short-lived programs make progress indexing a long history, and erasure removes its index blocks."""
 
 import asyncio
 import json
@@ -35,7 +35,7 @@ def count_vectors(folder):
         return database.execute("SELECT count(*) FROM view_attachments WHERE name = 'vector'").fetchone()[0]
 
 
-def test_a_program_that_ends_after_one_search_makes_progress(folder):
+def test_a_short_lived_program_still_makes_indexing_progress(folder):
     with Memory(folder) as memory:
         assert memory.search_messages("day", user="ann").missing == 211
     assert count_vectors(folder) > 0
@@ -91,7 +91,7 @@ def test_the_import_suggests_the_index_command(folder, tmp_path, capsys):
     assert (capsys.readouterr().out, count_vectors(folder)) == ('{"indexed": 351}\n', 281)
 
 
-def test_the_command_indexes_all_agents_unless_one_is_named(folder):
+def test_the_index_command_covers_all_agents_by_default(folder):
     with Memory(folder) as memory:
         for agent in ("shop", "bank"):
             memory.conversation("first", user="eve", agent=agent).add("user", "My parcel is late")
@@ -100,7 +100,7 @@ def test_the_command_indexes_all_agents_unless_one_is_named(folder):
         assert count_vectors(folder) == vectors
 
 
-def test_with_an_endpoint_the_command_lists_the_agents_that_it_skips(tmp_path, monkeypatch, capsys):
+def test_the_index_command_lists_skipped_agents_when_using_an_embeddings_endpoint(tmp_path, monkeypatch, capsys):
     texts = []
 
     def embed(request):
@@ -134,7 +134,7 @@ def test_the_import_says_when_messages_are_embedded_and_can_wait_for_it(tmp_path
 
 
 @pytest.mark.parametrize("erased", ["message", "conversation", "memory", "person"])
-def test_guarantee_7_no_block_keeps_an_erased_word(folder, erased):
+def test_guarantee_7_erased_words_are_removed_from_all_index_blocks(folder, erased):
     word = "kookaburra" if erased == "memory" else "zebrafinch"
     term = encode_term(word.encode())
     with Memory(folder) as memory:

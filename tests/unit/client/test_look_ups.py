@@ -53,7 +53,7 @@ def look_up(turn, arguments=None):
     return turn.messages[-1]["content"]
 
 
-def test_what_is_found_is_shown_and_given_but_not_stored(memory, chat, source):
+def test_lookup_results_are_shown_and_recorded_as_sources_but_not_stored(memory, chat, source):
     turn = chat.begin_turn("How do I get in?", budget=0)
     shown = look_up(turn)
     answer = turn.finish("Use the keypad.")
@@ -65,7 +65,9 @@ def test_what_is_found_is_shown_and_given_but_not_stored(memory, chat, source):
 
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_an_undo_and_an_erasure_reach_the_answer_that_repeats_it(memory, chat, source, is_erased, is_late):
+def test_undo_and_erasure_also_apply_to_an_answer_that_repeats_a_lookup_result(
+    memory, chat, source, is_erased, is_late
+):
     turn = chat.begin_turn("How do I get in?", budget=0)
     look_up(turn)
     if not is_late:
@@ -76,7 +78,7 @@ def test_an_undo_and_an_erasure_reach_the_answer_that_repeats_it(memory, chat, s
     assert "48213" not in str(chat.begin_turn("What was the gate code?").messages)
 
 
-def test_an_erasure_leaves_no_byte_of_a_text_that_a_look_up_has_quoted(tmp_path):
+def test_erasure_removes_text_quoted_by_a_lookup_from_disk(tmp_path):
     with Memory(tmp_path / "memory", model="hashing") as memory:
         source = memory.conversation("spring", user="ann").add("user", SECRET)
         turn = memory.conversation("summer", user="ann").begin_turn("How do I get in?", budget=0)
@@ -87,7 +89,7 @@ def test_an_erasure_leaves_no_byte_of_a_text_that_a_look_up_has_quoted(tmp_path)
     assert not find_files(tmp_path, b"48213")
 
 
-def test_any_context_is_a_result_also_for_a_pickled_turn(memory, chat, source):
+def test_a_context_can_be_used_as_a_tool_result_even_after_pickling_the_turn(memory, chat, source):
     turn = chat.begin_turn("How do I get in?", budget=0)
     turn.finish(make_reply({}, name="search"))
     turn = pickle.loads(pickle.dumps(turn))  # noqa: S301 -- our own
@@ -98,7 +100,7 @@ def test_any_context_is_a_result_also_for_a_pickled_turn(memory, chat, source):
         chat.look_up(turn, chat.messages()[1].calls[0])
 
 
-def test_a_context_within_a_result_is_shown_and_given_but_not_stored(memory, chat, source):
+def test_a_context_nested_in_a_tool_result_is_shown_and_cited_but_not_stored(memory, chat, source):
     turn = chat.begin_turn("How do I get in?", budget=0)
     turn.finish(make_reply({}, name="search"))
     found = memory.context("gate code")
@@ -109,7 +111,7 @@ def test_a_context_within_a_result_is_shown_and_given_but_not_stored(memory, cha
     assert [given.id for given in turn.finish("Use the keypad.").given] == [source.id]
 
 
-def test_what_the_turn_has_is_left_out(memory, chat, source):
+def test_a_lookup_omits_items_that_are_already_in_the_turn(memory, chat, source):
     memory.add("Lost the gate code once.", pinned=True)
     chat.begin_turn("Is a gate code safe?", budget=0).finish("A gate code is safe enough.")
     turn = chat.begin_turn("What is the gate code?")
@@ -120,7 +122,7 @@ def test_what_the_turn_has_is_left_out(memory, chat, source):
     assert (prompt.count(NOTHING_ADDED), prompt.count(NOTHING_FOUND)) == (2, 0)
 
 
-def test_a_cut_answer_is_read_whole_by_quoting_it(memory, chat):
+def test_a_lookup_can_retrieve_the_full_text_of_a_truncated_answer(memory, chat):
     steps = "\n".join(f"{number}. Schritt {number}: das Beet Nummer {number} umgraben." for number in range(1, 60))
     memory.conversation("spring").add_many(
         [{"role": "user", "text": "Wie lege ich den Garten an?"}, {"role": "assistant", "text": steps}]
@@ -133,7 +135,7 @@ def test_a_cut_answer_is_read_whole_by_quoting_it(memory, chat):
     assert len(turn.finish("So.").given) == len({item.id for item in (*turn.context.items, *turn.found)})
 
 
-def test_a_look_up_counts_the_repeats_that_the_turn_has_too(memory, chat):
+def test_a_lookup_counts_duplicates_that_are_already_in_the_turn(memory, chat):
     memory.conversation("diary").add_many([{"role": "user", "text": "I had a migraine.", "created": MARCH}] * 6)
     turn = chat.begin_turn("How often have I had a migraine?")
     shown = [turn.context.text, look_up(turn, {"query": "migraine"})]
@@ -150,7 +152,7 @@ def test_a_regeneration_does_not_find_the_answer_that_it_replaces(chat, source):
     assert [given.id for given in turn.finish("It is 48213.").given] == [source.id]
 
 
-def test_a_retry_gets_the_note_and_may_look_again(chat, source):
+def test_a_retried_turn_sees_a_placeholder_and_can_repeat_the_lookup(chat, source):
     look_up(chat.begin_turn("How do I get in?", budget=0, idempotency_key="k"))
     turn = chat.begin_turn("How do I get in?", budget=0, idempotency_key="k")
     assert NOT_STORED in str(turn.messages)
@@ -159,7 +161,7 @@ def test_a_retry_gets_the_note_and_may_look_again(chat, source):
     assert [given.id for given in turn.finish("Use the keypad.").given] == [source.id]
 
 
-def test_the_call_of_an_attempt_that_broke_off_gets_its_block_before_the_question(chat, source):
+def test_the_result_of_a_resumed_lookup_is_placed_before_the_question(chat, source):
     chat.begin_turn("How do I get in?", budget=0, idempotency_key="open").finish(make_reply({"query": "gate code"}))
     turn = chat.begin_turn("How do I get in?", budget=0, idempotency_key="open")
     found = turn.look_up(turn.calls[0])
@@ -181,7 +183,7 @@ def test_the_call_of_an_attempt_that_broke_off_gets_its_block_before_the_questio
         ({}, {"since": "", "until": None, "budget": "90000", "whole": "false"}, True),
     ],
 )
-def test_the_turns_filters_bind_the_model(folder, request, options, arguments, is_found):
+def test_a_lookup_applies_the_filters_of_its_turn(folder, request, options, arguments, is_found):
     memory = folder.for_user(f"filters {request.node.callspec.id}")
     memory.conversation("spring").add("user", SECRET, created=MARCH, metadata={"topic": "garden"})
     turn = memory.conversation("summer").begin_turn("How do I get in?", budget=0, **options)
@@ -214,13 +216,13 @@ def test_the_model_cannot_name_a_user_or_an_agent(folder, memory, chat):
     ],
     ids=range(8),
 )
-def test_a_malformed_call_gets_a_readable_result(chat, arguments, problem):
+def test_a_malformed_lookup_call_returns_a_readable_error(chat, arguments, problem):
     turn = chat.begin_turn("How do I get in?")
     assert problem in look_up(turn, arguments)
     assert turn.finish("I cannot tell.").text == "I cannot tell."
 
 
-def test_a_look_up_takes_what_room_given_has_and_then_the_model_is_told(memory, chat):
+def test_a_lookup_stops_at_the_source_limit_and_tells_the_model(memory, chat):
     memory.add_many([{"text": f"Gate {number} has a code."} for number in range(130)])
     turn = chat.begin_turn("Which gate has a code?")
     assert look_up(turn, {"query": "gate code", "budget": 8000}).startswith(OPENING)
@@ -233,7 +235,7 @@ def test_a_look_up_takes_what_room_given_has_and_then_the_model_is_told(memory, 
     assert len(turn.finish("All of them.").given) == 100
 
 
-def test_the_async_client_looks_up_in_anthropics_form():
+def test_the_async_client_supports_lookups_in_the_anthropic_format():
     async def run():
         async with AsyncMemory(":memory:", model="hashing") as memory:
             await memory.conversation("spring", user="ann").add("user", SECRET)
@@ -251,7 +253,7 @@ def test_the_async_client_looks_up_in_anthropics_form():
         turn.describe_tools("gemini")
 
 
-def test_another_passage_of_a_text_that_the_turn_has_is_found_once(memory, chat):
+def test_a_lookup_returns_a_new_passage_of_an_already_recalled_text_only_once(memory, chat):
     days = " ".join(f"On day {day} walk along the river in Porto." for day in range(200))
     memory.conversation("plans").add("user", f"Porto trip plan. {days} The flat's network is called kestrel.")
     turn = chat.begin_turn("Porto trip plan")
@@ -270,7 +272,7 @@ def test_a_passage_that_was_cut_from_the_history_is_found(chat):
     assert "kestrel" in look_up(turn, {"query": "network of the flat"})
 
 
-def test_a_look_up_whose_words_match_nothing_gets_each_chat_of_its_period(memory, chat, source):
+def test_a_lookup_without_matches_falls_back_to_all_chats_in_the_date_range(memory, chat, source):
     sections = [f"Section {number} of the report still needs some work." for number in range(40)]
     for name, texts in {"a": ["The boiler leaks."], "b": ["I signed a lease."], "c": sections}.items():
         memory.conversation(name).add_many([{"role": "user", "text": text, "created": "2026-03-03"} for text in texts])
@@ -284,7 +286,7 @@ def test_a_look_up_whose_words_match_nothing_gets_each_chat_of_its_period(memory
     assert look_up(strict, {"query": "topics discussed", **day}) == NOTHING_FOUND
 
 
-def test_three_ordinary_look_ups_leave_room_in_given_and_for_messages(memory, chat, source):
+def test_three_typical_lookups_stay_below_the_source_limit(memory, chat, source):
     memory.add_many([{"text": f"Gate {number} has a code."} for number in range(184)])
     turn = chat.begin_turn("Which one?")
     shown = [look_up(turn, {"query": query}) for query in ("gate code by the walnut tree", "gate 7", "code")]

@@ -110,7 +110,7 @@ def test_an_event_is_sent_without_a_flush_as_the_clients_tenant_and_actor(folder
         assert not stranger.list(user=user)
 
 
-def test_closing_the_client_flushes_the_events_of_all_threads_in_their_order(memory, place, user):
+def test_closing_the_client_flushes_each_threads_events_in_order(memory, place, user):
     chats, texts = ["a", "b", "c"], [str(number) for number in range(20)]
     with Memory(**place) as client, ThreadPoolExecutor() as pool:
         publisher = client.publisher()
@@ -181,11 +181,11 @@ def test_wait_visible_accepts_a_receipt_or_a_position_and_works_on_a_view(memory
         assert read_chat(client, user) == ["Hello"]
 
 
-def test_guarantee_5_one_unreached_position_among_many_raises_unavailable(server, user, monkeypatch):
+def test_guarantee_5_waiting_raises_unavailable_if_any_position_is_not_reached(server, user, monkeypatch):
     wait = writes._wait_for_position
-    # Without this, the gateway would wait ten seconds.
+    # Skip the gateway's ten-second wait.
     monkeypatch.setattr(writes, "_wait_for_position", lambda *arguments: wait(*arguments[:3], deadline=0, wait=0))
-    reached = [f"{slot}/0:1" for slot in range(20)]  # One header takes only 16.
+    reached = [f"{slot}/0:1" for slot in range(20)]  # A header holds at most 16 positions.
     with Memory(**server, patience=0) as memory:
         memory.add("Likes tea.", user=user)
         memory.wait_visible(*reached)
@@ -206,7 +206,7 @@ def test_waiting_for_something_without_a_position_raises_invalid(folder, write, 
         memory.wait_visible(write)
 
 
-def test_outcomes_takes_any_iterable_of_receipts_and_nothing_else(memory, user):
+def test_outcomes_accepts_only_iterables_of_receipts(memory, user):
     publisher = memory.publisher()
     events = [MemoryEvent(user=user, key="home", text=city, expected=0) for city in ("Oslo", "Bergen")]
     _, lost = publisher.outcomes(map(publisher.publish, events))

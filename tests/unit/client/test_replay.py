@@ -1,4 +1,4 @@
-"""`Memory.replay`. The tests of the laws also compare it with ordinary reads, in combination with other features."""
+"""Tests for `Memory.replay`. The law tests also compare it with ordinary reads across feature combinations."""
 
 import asyncio
 import itertools
@@ -43,7 +43,7 @@ def find_neighbour(user):
     return next(name for name in map(str, itertools.count()) if slot_of("local", "assistant", name) == slot)
 
 
-def test_it_equals_the_reads_of_that_time_less_what_was_erased(memory, me):
+def test_a_replay_matches_past_reads_except_for_erased_data(memory, me):
     chat, session = me.conversation("move", agent="mover"), me.session("move")
     home, code = me.add("Lives in Oslo.", key="home"), me.add("The code is 4711.")
     first, second = chat.begin_turn("Book a van."), chat.begin_turn("And boxes.")
@@ -91,7 +91,7 @@ def test_an_erasure_during_the_replay_hides_its_text(memory, me, monkeypatch):
     assert (past.memories, [item.id for item in past.erased]) == ([], [code.id])
 
 
-def test_a_memory_is_retired_from_its_expiry_on(tmp_path, monkeypatch):
+def test_a_replay_shows_a_memory_as_retired_after_its_expiry(tmp_path, monkeypatch):
     today = datetime.now(UTC)
     with Memory(tmp_path, model="hashing") as memory:
         entry = memory.add("Is in Oslo.", user="ida", expires=today + timedelta(days=2))
@@ -103,7 +103,7 @@ def test_a_memory_is_retired_from_its_expiry_on(tmp_path, monkeypatch):
     assert (before.memories, after.memories, [entry.retired for entry in after.retired]) == ([entry], [], ["expired"])
 
 
-def test_of_others_only_the_first_message_of_a_neighbours_chat_is_read(memory, me, monkeypatch):
+def test_a_replay_reads_only_the_first_message_of_another_users_chat_in_the_same_slot(memory, me, monkeypatch):
     monkeypatch.setattr("mnemolog.audit.fact_index._MAX_GAP_RECORDS", 1)
     for user in [find_neighbour(me.user), me.user] * 3:
         memory.conversation("tea", user=user).add("user", "I like oolong." if user == me.user else "I like mint.")
@@ -123,7 +123,7 @@ def test_of_others_only_the_first_message_of_a_neighbours_chat_is_read(memory, m
 
 
 @pytest.mark.parametrize("key", [None, "same"], ids=["rows", "versions"])
-def test_the_limit_counts_only_the_users_own_facts(memory, me, monkeypatch, key):
+def test_the_replay_limit_counts_only_the_users_own_facts(memory, me, monkeypatch, key):
     monkeypatch.setattr(user_slots, "MAX_FACTS", 2)
     neighbour = find_neighbour(me.user)
     for number in range(3):
@@ -135,7 +135,7 @@ def test_the_limit_counts_only_the_users_own_facts(memory, me, monkeypatch, key)
         memory.replay(user=neighbour)
 
 
-def test_bytes_are_limited_too(memory, me, monkeypatch):
+def test_a_replay_is_also_limited_in_bytes(memory, me, monkeypatch):
     monkeypatch.setattr(user_slots, "MAX_MIB", 0)
     me.add("Likes tea.")
     with pytest.raises(TooLarge):
@@ -148,7 +148,7 @@ def test_an_invalid_time_is_rejected(memory, as_of):
         memory.replay(user="ida", as_of=as_of)
 
 
-def test_a_users_view_may_not_replay_even_that_user(me):
+def test_a_user_view_cannot_replay_even_its_own_user(me):
     with pytest.raises(NotAllowed):
         me.replay(user=me.user)
 
@@ -166,7 +166,7 @@ def test_the_usage_log_names_only_a_user_who_has_data(data, me, run):
     assert "forgotten" not in usage
 
 
-def test_a_late_reply_stays_in_the_place_of_its_erased_question(memory, me, request):
+def test_a_late_reply_keeps_its_position_after_its_question_is_erased(memory, me, request):
     chat = me.conversation("move")
     chat.add("user", "Hello.")
     van = chat.begin_turn("Book a van.")
@@ -181,7 +181,7 @@ def test_a_late_reply_stays_in_the_place_of_its_erased_question(memory, me, requ
     assert memory.replay(user=request.node.name, as_of=reply.created).messages == chat.messages()
 
 
-def test_a_moved_reply_stays_in_the_place_of_its_erased_question(memory, me, request):
+def test_an_imported_reply_keeps_its_position_after_its_question_is_erased(memory, me, request):
     for question, answer in [("Book a van.", "Done."), ("And boxes.", "Ordered."), ("Thanks.", "Welcome.")]:
         me.conversation("move").begin_turn(question).finish(answer)
     copy = memory.for_user(f"copy of {request.node.name}")

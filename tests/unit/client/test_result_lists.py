@@ -29,7 +29,7 @@ def results():
 
 
 @pytest.mark.parametrize("kind", [Page, Page[Entry], Hits, MessageHits, GivenItems], ids=str)
-def test_a_route_returns_the_items(results, kind):
+def test_result_lists_can_be_returned_from_a_fastapi_route(results, kind):
     app = FastAPI()
     app.get("/", response_model=kind)(lambda: results[kind])
     with TestClient(app) as http:
@@ -39,7 +39,7 @@ def test_a_route_returns_the_items(results, kind):
     assert response["content"]["application/json"]["schema"]["type"] == "array"
 
 
-def test_a_page_keeps_its_next_in_a_model_and_is_read_from_json(results):
+def test_a_page_keeps_its_cursor_through_pydantic_validation_and_round_trips_as_json(results):
     adapter, page = TypeAdapter(Page[Entry]), results[Page]
     assert adapter.validate_python(page).next == page.next is not None
     again = adapter.validate_json(adapter.dump_json(page))

@@ -1,4 +1,4 @@
-"""The retention policy from `Memory`, `AsyncMemory` and the shell."""
+"""Tests for managing the retention policy through `Memory`, `AsyncMemory` and the CLI."""
 
 import asyncio
 

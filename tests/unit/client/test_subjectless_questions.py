@@ -1,4 +1,4 @@
-"""Questions that share no word with their answers: about the person in general, and about the plans for a day."""
+"""Recall for questions that share no words with their answers, such as user overviews and plans for a day."""
 
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -43,7 +43,7 @@ def recall(memory, user):
 
 
 @pytest.mark.parametrize("question", [ABOUT_ME, "What have we talked about?", "你了解我吗"])
-def test_an_overview_has_the_persons_statements_without_small_talk_and_copies(say, recall, question):
+def test_an_overview_lists_the_users_statements_without_small_talk_or_duplicates(say, recall, question):
     for days_ago, text in enumerate(
         ["I live in Ghent.", "ok thanks", "Who am I?", "i live in ghent.", "I play cello."]
     ):
@@ -52,7 +52,7 @@ def test_an_overview_has_the_persons_statements_without_small_talk_and_copies(sa
     assert recall(question) == ["I play cello.", "I live in Ghent."]
 
 
-def test_an_overview_takes_the_newest_that_fit_whatever_order_they_were_stored_in(memory, user, recall):
+def test_an_overview_selects_the_newest_items_regardless_of_storage_order(memory, user, recall):
     dates = [THURSDAY - timedelta(number) for number in range(200)]
     memory.add_many([{"text": f"Note {n}", "created": date} for n, date in enumerate(dates)], user=user)
     memory.conversation("chat", user=user).add_many(
@@ -72,14 +72,14 @@ def test_newer_questions_do_not_crowd_out_statements(memory, user, say, recall):
     assert {*facts, "Is 79 prime?"} <= set(texts)
 
 
-def test_a_short_reply_comes_with_its_question(say, recall):
+def test_a_short_reply_is_recalled_with_its_question(say, recall):
     say("Are you vegan?", role="assistant")
     say("Yes")
     assert recall(ABOUT_ME) == ["Are you vegan?", "Yes"]
 
 
 @pytest.mark.parametrize("question", [ABOUT_ME, TO_DO])
-def test_hidden_messages_and_filters_hold(memory, user, say, recall, question):
+def test_general_questions_respect_filters_and_exclude_hidden_messages(memory, user, say, recall, question):
     say("Tomorrow: erased.", 1, chat="erased")
     memory.conversation("erased", user=user).delete()
     say("Tomorrow: withdrawn.", 1, chat="undone")
@@ -92,7 +92,7 @@ def test_hidden_messages_and_filters_hold(memory, user, say, recall, question):
     assert recall(question, since=THURSDAY.date()) == recall(question, threshold=0.9) == []
 
 
-def test_a_question_about_a_day_gets_the_plans_that_name_it(say, recall):
+def test_a_question_about_a_day_recalls_the_plans_for_that_day(say, recall):
     plans = [("In two weeks: exam.", 14), ("Dentist on March 12th.", 9), ("Thursday: bins.", 3), (PLAN, 1)]
     others = [("Dentist again on March 12th.", 16), ("Thursday: piano.", 8), ("Tomorrow: gym.", 2)]
     others += [("Last Thursday: rain.", 1), ("Bye, see you tomorrow!", 1)]
@@ -104,18 +104,18 @@ def test_a_question_about_a_day_gets_the_plans_that_name_it(say, recall):
     assert PLAN not in recall("Is the museum open today?")
 
 
-def test_a_plan_is_counted_in_the_askers_zone(memory, user, recall):
+def test_plan_dates_are_resolved_in_the_callers_time_zone(memory, user, recall):
     memory.conversation("late", user=user).add("user", PLAN, created="2026-03-11T22:00:00-07:00")
     assert recall(TO_DO, now=datetime(2026, 3, 12, 9, tzinfo=ZoneInfo("America/Los_Angeles"))) == [PLAN]
     assert recall(TO_DO) == []
 
 
-def test_a_long_message_keeps_its_plan(say, recall):
+def test_a_plan_at_the_end_of_a_long_message_is_recalled(say, recall):
     say("Let me tell you what I need to do about the roof. " * 30 + PLAN, 1)
     assert PLAN in recall(TO_DO, budget=300)[0]
 
 
-def test_a_search_finds_plans_too_after_the_text_that_equals_its_query(memory, user, say):
+def test_search_ranks_plans_directly_after_an_exact_match(memory, user, say):
     for text, days_ago in [(PLAN, 1), (TO_DO, 0), ("What I need to do is remind Tom.", 5)]:
         say(text, days_ago)
     assert [hit.text for hit in memory.search_messages(TO_DO, user=user, now=THURSDAY, limit=2)] == [TO_DO, PLAN]

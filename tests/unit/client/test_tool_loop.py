@@ -94,7 +94,7 @@ def test_the_scripted_model_rejects_a_reply_that_has_lost_its_reasoning(memory, 
 
 @pytest.mark.parametrize("mode", ["whole", "stream", "helper"])
 @pytest.mark.parametrize("api", ["chat", "responses", "anthropic"])
-def test_a_turn_runs_with_whatever_a_client_returns(memory, ask, tenant, api, mode):
+def test_a_turn_handles_every_response_type_of_the_sdk_clients(memory, ask, tenant, api, mode):
     turn = memory.conversation("shop", user=tenant).begin_turn("Refund order 7.")
     tools = {name: partial(lambda result, **_order: result, result) for name, result in RESULTS.items()}
     shown = "".join(turn.stream(partial(ask, api, mode, is_read=False), tools))

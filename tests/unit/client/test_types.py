@@ -56,14 +56,14 @@ def list_values(annotation):
         erasure_plan_models.ErasureItem,
     ],
 )
-def test_a_result_has_the_literal_values_that_the_service_sends(model):
+def test_the_clients_literal_types_match_the_values_that_the_service_sends(model):
     hints = get_type_hints(getattr(client, model.__name__))
     sent = {name: list_values(field.annotation) for name, field in model.model_fields.items() if name in hints}
     assert any(sent.values())
     assert {name: list_values(hints[name]) for name in sent} == sent
 
 
-def test_mypy_notices_each_mistake_and_nothing_else(tmp_path):
+def test_mypy_reports_exactly_the_expected_errors(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     for page in ("../README", "pipeline/publish", "pipeline/query", "pipeline/replay", "pipeline/retention"):
         (tmp_path / f"{Path(page).name}_page.py").write_text("".join(read_programs(f"{page}.md")), "utf-8")

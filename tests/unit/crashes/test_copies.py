@@ -39,7 +39,7 @@ def _stored_data(data, monkeypatch):
     with Memory(data) as memory:
         memory.add("Ann has asthma.", user="ann")
         memory.add("Bob likes tea.", user="bob")
-    shutil.rmtree(data / "vectors")  # Its files are large, and no copy includes them.
+    shutil.rmtree(data / "vectors")  # The index is large and is never copied.
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ def check_all_or_nothing(states, name, repeat):
 
 
 @each_form
-def test_guarantee_9_a_backup_that_is_killed_at_any_step_is_whole_or_absent(run, target, name):
+def test_guarantee_9_a_killed_backup_is_either_complete_or_absent(run, target, name):
     with record_kills(target) as states:
         assert run("backup", str(target / name)).code == 0
 
@@ -129,8 +129,8 @@ def test_guarantee_7_a_restore_that_is_killed_at_any_step_never_shows_erased_dat
     check_all_or_nothing(states, "restored", repeat)
 
 
-def test_guarantee_7_a_backup_of_a_killed_server_is_restored_without_what_it_was_erasing(run, data, tmp_path, target):
-    """The server has erased a conversation without rewriting its file, and has only recorded a person's erasure."""
+def test_guarantee_7_restoring_a_backup_of_a_killed_server_completes_its_erasures(run, data, tmp_path, target):
+    """The killed server had erased a conversation without rewriting its file, and had only begun erasing a user."""
     bring(data, sample_commands.add_memory("zebrafinch", invoker="cy"))
     bring(data, sample_commands.add_message())
     bring(data, sample_commands.delete_conversation())
@@ -148,11 +148,11 @@ def test_guarantee_7_a_backup_of_a_killed_server_is_restored_without_what_it_was
 
     assert run("erasures", "list", erasures).code == 0
     assert run("restore", str(backup), "--erasures", erasures, where=target / "restored").code == 0
-    assert not find_files(target, b"zebrafinch", b"goldcrest")  # No list says which searches were erased since.
+    assert not find_files(target, b"zebrafinch", b"goldcrest")  # Erasure lists do not cover logged searches.
 
 
 def test_guarantee_9_a_restored_folder_is_on_disk(restore, target):
-    """Otherwise a power failure could lose the folder, along with writes that it has acknowledged."""
+    """An unflushed folder could be lost in a power failure, along with acknowledged writes."""
     with record_flushes(target) as flushes:
         restore(target / "restored")
     check_flushed(flushes, target / "restored")
@@ -180,9 +180,7 @@ def test_guarantee_6_a_folder_keeps_its_old_views_until_a_rebuild_is_complete(ru
 
 
 @pytest.mark.parametrize("way", ["move", "import"])
-def test_guarantee_2_a_copy_of_the_log_that_is_killed_at_any_step_resumes_with_each_fact_once(
-    way, tmp_path, monkeypatch
-):
+def test_guarantee_2_a_killed_log_copy_resumes_without_duplicating_facts(way, tmp_path, monkeypatch):
     monkeypatch.setattr(copying, "_BATCH_RECORDS", 5)
     source, folder = Town().log, write_files(tmp_path / "export", {})
     asyncio.run(export(source, 2, folder, ExportManifest(to_text(NOON), {})))

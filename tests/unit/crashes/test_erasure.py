@@ -30,7 +30,7 @@ pytestmark = pytest.mark.unit
 
 
 class Deployment(Town):
-    """The town, with a usage log, the use cases and the workers that erase."""
+    """Sample data, together with a usage log, the use cases and the erasure workers."""
 
     def __init__(self):
         super().__init__()
@@ -64,7 +64,7 @@ class Deployment(Town):
             self.log.compact(partition, nulls=True)
 
     def restart(self):
-        """Replace the sequencers by ones that have only the compacted log."""
+        """Replace the sequencers with new ones that start from the compacted log."""
         self.compact()
         self.snapshots = [MemorySnapshot(KEY) for _ in self.snapshots]
         self.sequencings = [self._sequencing(partition) for partition in range(self.partitions)]
@@ -72,7 +72,7 @@ class Deployment(Town):
             asyncio.run(sequencer.start())
 
     def find_words(self, *words):
-        """Finish all erasures, check the log and the views, and return the words that either still has."""
+        """Finish all erasures, check the log and the views, and return the words that remain in either."""
         asyncio.run(self.run_eraser())
         self.project()
         self.compact()

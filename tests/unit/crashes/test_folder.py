@@ -47,7 +47,7 @@ def test_guarantee_3_a_retry_after_a_disk_error_at_any_step_stores_the_write_onc
     assert run("audit", "verify").code == 0
 
 
-def test_guarantee_5_a_write_does_not_return_before_the_views_have_it(data):
+def test_guarantee_5_a_write_returns_only_after_the_views_are_updated(data):
     apply, has_returned, was_early = SqliteStore.apply, threading.Event(), []
 
     async def apply_late(*arguments):
@@ -76,9 +76,9 @@ def test_guarantee_3_two_waiting_commands_with_one_id_get_their_outcomes_in_orde
 
 
 def test_guarantee_7_a_running_folder_empties_its_write_ahead_log_after_each_erasure(data, monkeypatch):
-    monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", math.inf)  # Tidying would empty it too, but a minute later.
+    monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", math.inf)  # Housekeeping would also empty the log.
     with Memory(data, model="hashing") as memory:
-        for _ in range(2):  # The log is also emptied once after the start.
+        for _ in range(2):  # Repeat, since startup also empties the log once.
             entry = memory.add("zebrafinch", user="ann")
             assert find_files(data, b"zebrafinch")
             memory.delete(entry.id)

@@ -63,12 +63,12 @@ async def open_log(cluster):
 
 
 def fail_later():
-    """Return the future of a delivery that the client has accepted, and that then fails."""
+    """Return a delivery future that fails after the client has accepted the record."""
     return asyncio.ensure_future(AsyncMock(side_effect=KafkaError("rejected"))())
 
 
 def make_transaction(name):
-    """Return a transaction with each kind of record. Its facts are too large for one batch of the producer."""
+    """Return a transaction with each kind of record, too large for a single producer batch."""
     ((_, sample),) = given(sample_commands.add_memory()).log
     facts = [FactRecord(f"{sample.key}{name}{n}", sample.headers, b"x" * 40_000) for n in range(2)]
     return Transaction(
@@ -97,7 +97,7 @@ async def find_parts(log, transaction):
     }
 
 
-def test_guarantee_2_a_commit_that_is_killed_at_any_step_stores_all_of_its_records_or_none(cluster):
+def test_guarantee_2_a_killed_commit_stores_all_of_its_records_or_none(cluster):
     async def run():
         results = []
         steps = (AIOKafkaProducer, "begin_transaction", "send_batch", "commit_transaction")
@@ -138,14 +138,14 @@ def test_guarantee_2_nothing_is_committed_if_the_broker_rejects_one_batch(cluste
     asyncio.run(run())
 
 
-def test_guarantee_1_a_sequencer_in_another_process_fences_this_one(cluster):
+def test_guarantee_1_a_sequencer_is_fenced_by_one_in_another_process(cluster):
     async def run():
         async with open_log(cluster) as log:
             await log.take(0)
             await log.commit(0, make_transaction("0"))
             command = [sys.executable, "-c", TAKE_OVER, cluster.servers, cluster.prefix]
             await asyncio.to_thread(subprocess.run, command, check=True)
-            with pytest.raises(Fenced):  # Even a transaction without records must show that.
+            with pytest.raises(Fenced):  # Even an empty transaction must be fenced.
                 await log.commit(0, Transaction(Position(0, 1), "0", control=False))
 
     asyncio.run(run())
@@ -182,7 +182,7 @@ def test_guarantee_2_a_publisher_ignores_the_outcome_in_an_aborted_transaction(c
 
 
 @pytest.mark.parametrize("call", ["submit", "publish"])
-def test_guarantee_5_a_gateway_answers_with_the_committed_outcome_once_the_views_have_it(cluster, call):
+def test_guarantee_5_a_gateway_returns_the_committed_outcome_once_the_views_are_updated(cluster, call):
     async def run():
         store, command = MemoryStore(), envelope(sample_commands.add_memory())
         await store.apply(0, 0, [], Checkpoint(1, Position(0, 0)))
@@ -258,8 +258,8 @@ def test_guarantee_10_foreign_records_among_the_commands_and_the_facts_block_not
 
 
 @pytest.mark.parametrize("call", ["submit", "publish"])
-def test_guarantee_3_each_of_two_commands_with_one_id_gets_its_own_outcome_from_a_gateway(cluster, tmp_path, call):
-    """The gateway sends at once after its start, so it must wait until it listens for outcomes."""
+def test_guarantee_3_a_gateway_returns_separate_outcomes_for_two_commands_with_the_same_id(cluster, tmp_path, call):
+    """The gateway sends immediately after starting, so it must first wait for its outcome listener."""
 
     async def run():
         store = MemoryStore()
@@ -311,8 +311,8 @@ def test_guarantee_9_a_worker_refuses_a_topic_that_would_delete_facts(kafka):
         asyncio.run(run())
 
 
-def test_guarantee_7_new_topics_delete_erased_data_in_time_and_no_unread_command(cluster):
-    """Waiting for these times is impossible, so the test reads the settings from the broker."""
+def test_guarantee_7_topic_settings_purge_erased_data_in_time_and_keep_unread_commands(cluster):
+    """The retention periods are too long to wait for, so the test reads the topic settings from the broker."""
     hour = 3_600_000
     topics = asyncio.run(fetch_topics(cluster, [COMMANDS, INBOX, FACTS, USAGE]))
     for name in (FACTS, USAGE):

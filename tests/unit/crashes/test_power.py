@@ -1,4 +1,4 @@
-"""An acknowledged write is on disk: a folder opens with it even if only flushed bytes are left."""
+"""Acknowledged writes are durable: they survive even if all unflushed bytes are lost."""
 
 import pytest
 

@@ -27,7 +27,7 @@ from tests.support.store_comparison import same_store
 pytestmark = pytest.mark.unit
 
 BATCH = 4
-"""Facts in a batch: as many as the largest command has, so that the limit falls inside several commands."""
+"""The batch size equals the largest command's fact count, so that batch boundaries fall inside commands."""
 
 
 def make_history(text="tea", partitions=1):
@@ -46,7 +46,7 @@ async def project(projector):
 
 
 async def check_prefix(store, records):
-    """Expect the views of exactly the commands before the checkpoint."""
+    """Assert that the views reflect exactly the commands before the checkpoint."""
     checkpoint = await store.checkpoint(0)
     applied = [record for record in records if checkpoint and record.offset < checkpoint.offset]
     invariants.whole_commands(applied)
@@ -70,7 +70,7 @@ def test_guarantee_6_a_projector_applies_whole_commands_with_their_checkpoint(er
 
 @pytest.mark.parametrize("lost", ["views", "facts"])
 def test_guarantee_6_a_projector_detects_views_or_facts_lost_during_an_outage(lost):
-    """After losing its facts, the log grows beyond the checkpoint again, so its length alone shows nothing."""
+    """The replaced log grows past the checkpoint again, so its length alone does not reveal the loss."""
     for crash in each_crash(MemoryLog, MemoryStore, error=Unavailable):
         history, store = make_history(), MemoryStore()
         projector = Projector(history.log, store, batch_size=BATCH)
@@ -132,7 +132,7 @@ def test_guarantee_6_redis_stores_each_batch_with_its_checkpoint():
             if checkpoint := await store.checkpoint(0):
                 applied = frozen([record for record in records if record.offset < checkpoint.offset])
                 await same_store(corner, store, await invariants.rebuilt(applied), 1)
-                # Without this request, the erased row would stay in Redis' files.
+                # Unless a rewrite is requested, the erased row stays in Redis' files.
                 assert requested_at or checkpoint.offset <= first_erasure
                 # The files may be rewritten before the row is dropped, so the request is repeated afterwards.
                 assert crash.place or requested_at[-1] > first_erasure
@@ -165,7 +165,7 @@ def test_guarantee_6_views_of_a_lost_log_are_replaced_in_redis_after_a_kill_at_a
 
 
 @pytest.mark.parametrize("recovery", ["another rebuild", "the worker's cleanup"])
-def test_guarantee_6_a_rebuild_that_is_killed_at_any_step_harms_no_reader_and_leaves_no_copy(recovery):
+def test_guarantee_6_a_killed_rebuild_does_not_affect_readers_or_leave_a_copy(recovery):
     """A leftover version would keep its rows forever, because no erasure reaches it."""
     history = make_history(partitions=2)
     assert len(history.store.all_rows) == 2
@@ -196,7 +196,7 @@ def test_guarantee_6_a_rebuild_that_is_killed_at_any_step_harms_no_reader_and_le
         asyncio.run(run(crash))
 
 
-def test_guarantee_5_a_write_at_any_step_of_a_rebuilds_handover_stays_readable():
+def test_guarantee_5_a_write_during_a_rebuild_handover_stays_readable():
     async def run(history, command, pause):
         async with open_corner() as corner:
             live_projector = Projector(history.log, corner.store())

@@ -27,11 +27,11 @@ USERS = [
     next(user for user in map(str, count()) if partition_of(slot_of("acme", "assistant", user), 2) == partition)
     for partition in range(2)
 ]
-"""One user in each partition of the command topic."""
+"""One user per partition of the command topic."""
 
 
 class Inbox:
-    """Partition 0 of an inbox, and what has been published to it."""
+    """Partition 0 of an inbox, with the events published to it."""
 
     def __init__(self, cluster, producer):
         self.cluster = cluster
@@ -55,7 +55,7 @@ class Inbox:
                 await router.step()
 
     def open_sequencers(self, folder):
-        """Without an idempotency window, only the inbox positions can show the sequencers a duplicate."""
+        """Open sequencers without an idempotency window, so that only inbox positions can reveal duplicates."""
         return Sequencers(self.cluster, folder, replace(RULES, window_time=0))
 
     async def decide(self, folder):
@@ -121,10 +121,7 @@ def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_rou
 
 
 def is_forwarding(_client, *arguments):
-    """Return whether a call forwards events.
-
-    While no sequencer runs, a router also sends its position at each start.
-    """
+    """Return whether a call forwards events, rather than the position that a router sends at startup."""
     return not any(isinstance(argument, bytes) and b'"cutoff"' in argument for argument in arguments)
 
 
@@ -140,7 +137,7 @@ def fail_delivery(number):
     return patch.object(AIOKafkaProducer, "send", send_or_fail)
 
 
-def test_guarantee_9_a_router_commits_no_offset_whose_records_the_broker_has_not_acknowledged(inbox, tmp_path):
+def test_guarantee_9_a_router_commits_offsets_only_after_the_broker_acknowledges_the_records(inbox, tmp_path):
     for number in range(len(USERS) + 1):
         inbox.publish()
         with fail_delivery(number), pytest.raises(Unavailable):

@@ -1,4 +1,4 @@
-"""The ports of a local stack."""
+"""Port allocation for the local stack."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""The programs that open `Memory` at import, and the example of an import."""
+"""Tests for the documented examples of importing data and of opening `Memory` at module level."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_a_web_application_can_open_its_memory_before_its_event_loop_starts(tmp_
         assert [entry.text for entry in memory.list(user="ann")] == ["Ann drinks tea."]
 
 
-def test_the_example_of_an_import_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+def test_the_import_example_can_be_run_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.chdir(ROOT / "examples")
     main = runpy.run_path("import_conversations.py")["main"]

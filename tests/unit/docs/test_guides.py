@@ -1,4 +1,4 @@
-"""Each page of the manual runs as typed, in an empty folder, and prints what it shows."""
+"""Each page of the manual runs as written in an empty folder and produces the documented output."""
 
 import os
 import re
@@ -72,7 +72,7 @@ READERS_FILES = {
 
 
 def list_steps(page):
-    """Return the programs and the commands of a page that run here."""
+    """Return a page's programs and commands that can run in this test."""
     blocks = read_blocks((ROOT / "docs" / page).read_text("utf-8"), left_out=NOT_RUN)
     return [block for block in blocks if block.language in {"python", "sh"}]
 
@@ -128,11 +128,11 @@ def run_page(tmp_path, monkeypatch, model):
 @pytest.mark.parametrize(
     "page", sorted(set(PAGES) - {"guide/importing.md", "guide/turns.md", "privacy/requests.md", "operate/upgrading.md"})
 )
-def test_a_page_prints_what_it_shows(run_page, page):
+def test_each_docs_page_produces_its_documented_output(run_page, page):
     run_page(page)
 
 
-def test_what_the_model_stores_with_a_tool_belongs_to_its_chat(run_page):
+def test_a_memory_stored_by_a_tool_is_undone_with_its_conversation(run_page):
     memory = run_page("guide/turns.md")["ann"]
     assert memory.count() == 1
     memory.undo(conversation="shop").apply()
@@ -186,7 +186,7 @@ def test_every_excluded_page_has_its_own_test(page, test):
     assert f'"{page}"' in (ROOT / "tests" / test).read_text("utf-8")
 
 
-def test_no_line_of_code_is_wider_than_the_site():
+def test_code_lines_in_the_docs_fit_the_page_width():
     """Command output may be wider, because the site wraps it."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *ROOT.glob("docs/**/*.md")]
     too_wide = [

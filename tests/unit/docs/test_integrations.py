@@ -25,13 +25,13 @@ def memory(tmp_path, monkeypatch):
 
 @pytest.fixture
 def requests():
-    """Return the list of what the vendors' clients have sent."""
+    """Return a list that records the requests of the vendor clients."""
     return []
 
 
 @pytest.fixture
 def replies(monkeypatch, requests):
-    """Return the list from which both vendors' clients get their answers."""
+    """Return the list of scripted replies for both vendor clients."""
     script = []
 
     def answer(request):
@@ -54,7 +54,7 @@ def test_a_stored_fact_is_found_by_its_meaning(memory, capsys):
     assert len(memory.list(user="ann")) == 3
 
 
-def test_an_item_of_the_store_reaches_a_context_and_is_only_retired(memory, capsys):
+def test_a_store_item_appears_in_the_context_and_is_retired_on_deletion(memory, capsys):
     names = run_program(SHARING + RETIRING)
     asyncio.run(names["store"].close())
     names["memory"].close()
@@ -62,7 +62,7 @@ def test_an_item_of_the_store_reaches_a_context_and_is_only_retired(memory, caps
     assert [entry.text for entry in memory.list(user="cy", retired=True)] == ["Cy rows."]
 
 
-def test_adks_registry_makes_the_service_from_a_url():
+def test_the_adk_registry_creates_the_service_from_a_url():
     names = run_program(ADK_WEB)
     with served(lambda request: request.reply(b'{"items": [], "missing": 0}')) as url:
         service = names["get_service_registry"]().create_memory_service(url.replace("http", "mnemolog"))
@@ -102,7 +102,7 @@ def assert_monday_was_given(memory):
     assert [answer.text for answer in memory.answers(told.id)] == ["To Oslo."]
 
 
-def test_claudes_runner_writes_a_file(memory, replies, capsys):
+def test_the_claude_tool_runner_example_writes_a_memory_file(memory, replies, capsys):
     create = {"command": "create", "path": "/memories/tea.md", "file_text": "Likes tea."}
     call = {"type": "tool_use", "id": "t", "name": "memory", "input": create}
     for reason, block in (("tool_use", call), ("end_turn", {"type": "text", "text": "Noted."})):

@@ -1,4 +1,4 @@
-"""The README's programs and `mnemolog` commands, as typed, in an empty folder."""
+"""Run the README's programs and `mnemolog` commands verbatim in an empty folder."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""`docs/operate/server.md` as typed: a folder gets a server, and a program finds its data there."""
+"""Run the steps of `docs/operate/server.md`: serve an existing folder and read its data through a client."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from tests.support.examples import join_lines, read_programs, run_program
 pytestmark = pytest.mark.unit
 
 
-def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
+def test_a_folder_can_be_moved_behind_a_server(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")

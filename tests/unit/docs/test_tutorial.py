@@ -21,7 +21,7 @@ def read_vectors(folder):
         return [value for (value,) in database.execute("SELECT value FROM view_attachments WHERE name = 'vector'")]
 
 
-def test_the_chat_remembers_and_forgetting_leaves_no_vector(tmp_path, monkeypatch, capsys):
+def test_the_tutorial_chat_remembers_the_user_and_erasure_removes_the_vectors(tmp_path, monkeypatch, capsys):
     pytest.importorskip("openai")
     monkeypatch.chdir(tmp_path)
     (chat,) = read_programs("tutorial.md")

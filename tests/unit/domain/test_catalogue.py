@@ -1,4 +1,4 @@
-"""What each command must declare on its class."""
+"""Tests for the class attributes that every command must declare."""
 
 import pytest
 

@@ -18,6 +18,6 @@ def test_a_command_id_is_a_standard_uuid5(parts):
 
 
 def test_guarantee_8_a_key_gives_each_tenant_and_each_caller_its_own_command_id():
-    """Otherwise a caller could detect another's key by the conflict, or get the other's response."""
+    """Otherwise a caller could detect another caller's key through a conflict, or receive their response."""
     senders = [("acme", "client/a"), ("bolt", "client/a"), ("acme", "client/b"), ("acmeclient", "/a")]
     assert len({command_id(tenant, caller, "key") for tenant, caller in senders}) == len(senders)

@@ -29,7 +29,7 @@ SAID = {
 
 
 def evaluate_everywhere(where):
-    """Return the results of the condition itself, of lists, and of searches."""
+    """Evaluate a condition directly, as a list filter and as a search filter."""
     condition, stored = parse(where), canonical_json.text(SAID)
     listed = fits({"metadata": stored}, build_matches(condition))
     return {condition.holds(SAID), listed, bool(Metadata([stored]).match_condition(condition)[0])}
@@ -102,7 +102,7 @@ def test_matching_conditions_are_true_in_every_evaluator(where: dict[str, Any]) 
     ],
     ids=str,
 )
-def test_other_conditions_are_false_in_every_evaluator(where: dict[str, Any]) -> None:
+def test_non_matching_conditions_are_false_in_every_evaluator(where: dict[str, Any]) -> None:
     """Values of different types never match, and a missing key equals only null."""
     assert evaluate_everywhere(where) == {False}
 

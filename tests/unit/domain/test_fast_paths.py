@@ -28,7 +28,7 @@ OBJECTS = st.dictionaries(TEXTS, TEXTS, max_size=3) | st.dictionaries(TEXTS | st
 
 
 def _get_outcome(function: Callable[..., object], *arguments: object) -> str:
-    """Return the result or the error as text, so that key order is compared too."""
+    """Return the result or error as text, so that key order is also compared."""
     try:
         return repr(function(*arguments))
     except (TypeError, ValueError) as error:
@@ -41,7 +41,7 @@ def _get_outcome(function: Callable[..., object], *arguments: object) -> str:
 @example(fields={"small": 1e-7})
 @example(fields=MappingProxyType({"a": "b"}))
 @settings(max_examples=scale_examples(100), deadline=None)
-def test_objects_are_encoded_alike(fields: dict[str, Any]) -> None:
+def test_the_fast_path_encodes_objects_like_the_general_path(fields: dict[str, Any]) -> None:
     value = {"target": {}, "parts": [fields]}
     assert _get_outcome(dumps_with_members, value, [{}, fields]) == _get_outcome(dumps, value)
     assert _get_outcome(canonical_object, fields) == _get_outcome(canonical, fields)
@@ -56,14 +56,14 @@ def test_objects_are_encoded_alike(fields: dict[str, Any]) -> None:
 @example(role="assistant", words={"text": ""})
 @example(role="user", words={"text": "Hi \ud800 "})
 @settings(max_examples=scale_examples(100), deadline=None)
-def test_messages_are_converted_alike(role: str | None, words: dict[str, Any]) -> None:
+def test_the_fast_path_converts_messages_like_the_general_path(role: str | None, words: dict[str, Any]) -> None:
     for message in ({"role": role, **words}, {**words, "role": role}):
         with patch.object(sent_messages, "_find_plain_speech", lambda _: None):
             expected = _get_outcome(convert_sent, message)
         assert _get_outcome(convert_sent, message) == expected
 
 
-def test_an_ordinary_message_takes_the_shortcuts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_ordinary_message_uses_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(sent_messages, "convert_reply")
     monkeypatch.delattr(canonical_json, "dumps")
     monkeypatch.delattr(canonical_json, "canonical")
@@ -72,6 +72,6 @@ def test_an_ordinary_message_takes_the_shortcuts(monkeypatch: pytest.MonkeyPatch
     assert dumps_with_members(part, [part]) == canonical_object(part) == b'{"role":"assistant","text":"Hi"}'
 
 
-def test_an_integer_that_python_could_not_read_again_is_rejected() -> None:
+def test_an_integer_with_too_many_digits_is_rejected() -> None:
     with pytest.raises(ValueError, match="digits"):
         canonical_object({"count": 10**5_000})

@@ -53,7 +53,7 @@ def finish(story: Story) -> list[int]:
 
 
 def kinds(story: Story) -> set[type[Payload]]:
-    """Return the types of the facts that are left."""
+    """Return the types of the remaining facts."""
     gone = {(f.stream, t.version) for f, _ in story.log if isinstance(f.payload, Erased) for t in f.payload.took}
     return {type(f.payload) for f, _ in story.log if (f.stream, f.version) not in gone}
 
@@ -62,7 +62,7 @@ def kinds(story: Story) -> set[type[Payload]]:
 
 
 def test_a_record_expires_if_it_was_created_before_the_cutoff() -> None:
-    """Later changes do not matter, and a record created exactly at the cutoff is kept."""
+    """Later updates do not affect expiry, and a record created exactly at the cutoff is kept."""
     story = given(add_memory(), add_message())
     memory, message = story.log[0][0], story.log[1][0]
     story.when(update_memory(memory.subject, content="new"), at=memory.time + 5 * DAY)
@@ -159,7 +159,7 @@ def test_erasing_a_memory_or_message_writes_the_same_fact_as_deleting_it() -> No
 
 
 def test_a_large_session_is_hidden_and_then_erased_in_ranges() -> None:
-    """It has twice as many facts as one command may erase."""
+    """The session has twice as many facts as one command may erase."""
     story = given(create_space())
     space = story.id("space")
     story.when(create_session(space))
@@ -177,7 +177,7 @@ def test_a_large_session_is_hidden_and_then_erased_in_ranges() -> None:
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
 def test_a_space_is_erased_with_its_sessions(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    """The space's own facts go first, then its sessions, and finally the fact that hid it."""
+    """The space's own facts are erased first, then its sessions, and finally the fact that hid it."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = given(create_space())
     space = story.id("space")
@@ -199,7 +199,7 @@ def test_a_space_is_erased_with_its_sessions(monkeypatch: pytest.MonkeyPatch, li
 
 
 def owner(memories: int = 3, messages: int = 3) -> Story:
-    """Give ann some memories and messages with the bot, and bob one of each."""
+    """Store several memories and messages for Ann, and one of each for Bob."""
     story = given()
     for n in range(memories):
         story.when(add_memory(f"text {n}"))
@@ -208,7 +208,7 @@ def owner(memories: int = 3, messages: int = 3) -> Story:
     return story.when(add_memory(invoker="bob")).when(add_message(invoker="bob"))
 
 
-def test_an_owner_is_hidden_by_one_fact() -> None:
+def test_a_single_fact_hides_all_of_an_owners_data() -> None:
     """Earlier data becomes unreachable immediately, and later writes are not affected."""
     story = owner()
     memory = story.stream("memory", 0)
@@ -253,7 +253,7 @@ def test_erasing_an_owner_without_data_is_rejected() -> None:
 
 
 def test_two_erasures_of_the_same_owner_both_finish(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second hides the data written since the first."""
+    """The second erasure hides the data written since the first."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = owner().when(erase_owner()).when(add_memory("since")).when(erase_owner())
     between = story.id("memory")
@@ -274,7 +274,7 @@ def test_guarantee_3_a_retried_erasure_of_an_owner_is_recognised() -> None:
 # ---- hiding again ----------------------------------------------------------------------------------------------------
 
 
-def test_hide_needs_only_an_id_and_rejects_hidden_entities() -> None:
+def test_the_hide_command_needs_only_an_id_and_rejects_hidden_entities() -> None:
     story = given(create_space("u1"))
     story.when(lambda s: create_session(s.id("space"), "u1"))
     story.when(lambda s: append_events(s.id("space"), s.id("session"), event("a"), event("b"), user="u1"))

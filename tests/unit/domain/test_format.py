@@ -96,7 +96,7 @@ def commands() -> list[Command]:
 
 
 def test_sealing_and_deciding_reproduce_the_test_vectors_byte_for_byte() -> None:
-    """The first fact is only sealed, because its stream id has a different time. The second is decided on top of it."""
+    """The first fact is only sealed, because its stream id has a different timestamp. The second is fully decided."""
     state = State(MemorySnapshot(KEY))
     first, second = FACTS
     sealed = first["sealed_headers"]
@@ -131,7 +131,7 @@ def equals(fact: Fact, record: FactRecord, vector: dict[str, Any]) -> None:
     assert codec.decode_fact(record) == fact
 
 
-def test_digests_cover_one_part_as_the_caller_sent_it() -> None:
+def test_a_digest_covers_a_single_command_part_as_sent() -> None:
     """A digest covers the salt and the part's canonical JSON, but no ids or owners."""
     for vector, command in zip(FACTS, commands(), strict=True):
         value = json.loads(vector["value"])
@@ -183,5 +183,5 @@ def test_foreign_ids_are_not_parsed(text: str) -> None:
 
 @given(st.binary(max_size=64), st.binary(max_size=200))
 def test_our_hmac_equals_that_of_the_standard_library(key: bytes, message: bytes) -> None:
-    """Our own implementation exists for speed."""
+    """The custom HMAC implementation exists only for speed."""
     assert hmac_sha256(key, message) == hmac.digest(key, message, "sha256")

@@ -30,7 +30,6 @@ def fact_record(path: Path) -> tuple[FactRecord, dict[str, Any]]:
 
 
 def command_record(path: Path) -> CommandRecord:
-    """Return a golden command's record."""
     file = json.loads(path.read_bytes())
     return CommandRecord(file["key"], file["headers"], file["value"].encode())
 
@@ -59,7 +58,7 @@ def test_a_golden_command_round_trips_to_the_same_bytes(path: Path) -> None:
     assert encode_command(envelope) == record
 
 
-def test_replaying_the_fixed_story_reproduces_every_golden_file() -> None:
+def test_replaying_the_fixed_scenario_reproduces_every_golden_file() -> None:
     for path, text in make.golden().items():
         assert text == path.read_text(encoding="utf-8"), path.name
 
@@ -77,7 +76,7 @@ def test_old_code_reads_facts_with_new_fields(path: Path) -> None:
 
 @pytest.mark.parametrize("path", COMMAND_FILES, ids=lambda path: path.stem)
 def test_guarantee_10_commands_with_unknown_fields_are_refused(path: Path) -> None:
-    """A misspelt field must not be lost silently. The error omits its name, which is the caller's text."""
+    """A misspelt field must not be dropped silently. The error omits the field name, because it is user input."""
     record = command_record(path)
     value = canonical_json.loads(record.value or b"")
     for where in (-1, *range(len(value["parts"]))):
@@ -113,7 +112,7 @@ def test_a_golden_file_is_never_overwritten(tmp_path: Path) -> None:
 
 
 def test_an_unknown_type_of_fact_stops_the_reader() -> None:
-    """It must not be skipped, because a decision may depend on it."""
+    """An unknown fact must not be skipped, because a decision may depend on it."""
     record, _ = fact_record(FACT_FILES[0])
     with pytest.raises(Malformed, match="cannot be read"):
         decode_fact(FactRecord(record.key, {**record.headers, "ce_type": "session.forked.v1"}, record.value))

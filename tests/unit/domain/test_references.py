@@ -1,4 +1,4 @@
-"""Every text field of a command declares whom it can refer to."""
+"""Every text field of a command must declare whose data it can refer to."""
 
 from typing import Any, Literal, get_args, get_origin
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 def list_undeclared(kind, owner=None, field=""):
-    """Return the fields below a type that can hold a text, and have no declaration."""
+    """Return the undeclared text fields nested in a type."""
     if isinstance(kind, type) and issubclass(kind, BaseModel):
         fields = [(name, info) for name, info in kind.model_fields.items() if not find_reference(kind, name)]
         return {found for name, info in fields for found in list_undeclared(info.annotation, kind, name)}
@@ -35,7 +35,7 @@ def test_an_ambiguous_field_name_is_declared_with_its_class():
     assert not {"id", "name", "memory", "message", "space", "session"} & REFERENCES.keys()
 
 
-def test_a_new_nested_field_is_noticed():
+def test_an_undeclared_nested_text_field_is_detected():
     class Note(BaseModel):
         copy_to: list[str] | None = None
         urgent: bool = False
@@ -46,6 +46,6 @@ def test_a_new_nested_field_is_noticed():
     assert list_undeclared(Send) == {"Note.copy_to"}
 
 
-def test_the_actors_of_programs_are_recognised():
+def test_program_actors_are_distinguished_from_user_names():
     assert all(map(is_actor, (PROGRAM_ACTOR, OPERATOR, "token/first-token", "client/c-1")))
     assert not any(map(is_actor, ("ann", "token", "team/ann")))

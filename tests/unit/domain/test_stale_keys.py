@@ -38,7 +38,7 @@ APPEND = on_session(commands.append_events, commands.event())
 DESCRIBE = on_session(commands.update_session, description="old")
 EDIT = on_session(commands.update_events, commands.change(0, "edited"))
 
-# In each story, the command before the last is sent again.
+# In each scenario, the second-to-last command is retried.
 GONE = {
     "a deleted memory": (ADD, on_memory(commands.delete_memory)),
     "a reworded memory": (ADD, REWORD),
@@ -81,11 +81,11 @@ STANDING = {
 
 
 def retry_after_a_day(*steps):
-    """Return the story after the retry, and the first facts. Until a day is over, each command is a retry."""
+    """Retry a command just before and just after a day has passed. Return the scenario and the original facts."""
     *earlier, retried, later = steps
     story = given(*earlier)
     first = story.when(retried, key="k").facts
-    if isinstance(retried, AddEvent):  # Its outcome leaves out the facts that open its session.
+    if isinstance(retried, AddEvent):  # The outcome omits the session's creation facts.
         first = first[-1:]
     assert story.when(later).facts
 
@@ -94,13 +94,13 @@ def retry_after_a_day(*steps):
 
 
 @pytest.mark.parametrize("name", GONE)
-def test_guarantee_3_the_old_key_of_a_write_that_is_no_longer_stored_is_rejected(name):
+def test_guarantee_3_an_old_key_is_rejected_if_its_write_is_no_longer_stored(name):
     story, _ = retry_after_a_day(*GONE[name])
     story.refused(Reason.KEY_REUSED, "with a new key")
 
 
 @pytest.mark.parametrize("name", STANDING)
-def test_guarantee_3_repeating_a_write_that_is_still_stored_remains_a_retry(name):
+def test_guarantee_3_repeating_a_write_that_is_still_stored_counts_as_a_retry(name):
     story, first = retry_after_a_day(*STANDING[name])
     story.repeated(first)
 
@@ -112,7 +112,7 @@ def test_guarantee_3_a_later_write_in_the_slot_frees_old_keys():
 
 
 @pytest.mark.parametrize("field", ["question", "reply_to"])
-def test_an_erased_reply_remains_a_retry_only_for_its_own_stored_question(field):
+def test_resending_an_erased_reply_counts_as_a_retry_only_for_its_own_question(field):
     story = given()
 
     def ask(key):

@@ -50,18 +50,18 @@ def doubled(story: Story, one: Command, other: Command) -> Story:
 
 
 @pytest.mark.parametrize("pair", PAIRS.values(), ids=PAIRS.keys())
-def test_guarantee_4_a_secret_that_is_used_twice_overwrites_nothing(
+def test_guarantee_4_reusing_a_command_secret_overwrites_nothing(
     pair: tuple[Callable[[Story], Command], Callable[[Story], Command]],
 ) -> None:
-    """The second command would get the first one's id. It is rejected, but accepted when sent again."""
+    """The second command would get the same id as the first, so it is rejected. Resending it succeeds."""
     story = given(add_memory(), add_message(), create_space())
     one, other = (make_command(story) for make_command in pair)
     doubled(story, one, other).refused(Reason.INVALID, "secret")
     assert story.when(other).facts
 
 
-def test_guarantee_4_spaces_of_two_users_are_not_confused() -> None:
-    """If their keys share a slot, they would also share an id."""
+def test_guarantee_4_two_users_spaces_never_share_an_id() -> None:
+    """Two spaces created with the same secret would get the same id if their keys share a slot."""
     keys = (f"k{number}" for number in range(100_000))
     key = next(key for key in keys if slot_of("acme", "u2", key) == slot_of("acme", "u1", "K"))
     one, other = create_space("u1", deduplication_key="K"), create_space("u2", deduplication_key=key)
@@ -89,7 +89,7 @@ def test_the_earlier_rules_still_accept_a_duplicate_id() -> None:
 
 
 TWIN = next(f"bot-{n}" for n in range(100_000) if slot_of("acme", f"bot-{n}", "ann") == slot_of("acme", "bot", "ann"))
-"""An agent that shares its slot with the bot."""
+"""An agent name that maps to the same slot as "bot"."""
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_finish
     story = given(create_space(), add_memory(), add_memory(agent=TWIN), rules=BEFORE)
     assert doubled(story, one(story), other(story)).facts
     story.rules = Rules()
-    # These come after the stale index rows that the duplicates leave, and a small round may see only stale rows.
+    # Add records after the stale index rows left by the duplicates. A small eraser round may see only stale rows.
     for later in (create_session(story.id("space")), add_memory(), add_memory(agent=TWIN)):
         assert story.when(later).facts
     for erasure in (erase("space", story.id("space")), erase_owner(), erase_owner(agent=TWIN)):

@@ -1,4 +1,4 @@
-"""A memory contains only what its user said, whatever the model answers."""
+"""A learned memory contains only what the user said, whatever the model returns."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ class OneNote:
 
 
 def is_stored(chat, sentence, event):
-    """The person and the assistant take turns in `chat`, separated by bars."""
+    """Return whether the sentence is stored. In `chat`, user and assistant turns alternate, separated by `|`."""
     lines = [
         TranscriptLine(nth, "assistant", text)
         if nth % 2
@@ -53,7 +53,7 @@ def is_stored(chat, sentence, event):
         ("Ich koche gern. | Ich wohne in Graz und koche auch.", "Der Nutzer wohnt in Graz und kocht gern.", 0),
     ],
 )
-def test_the_other_speakers_words_are_dropped(chat, sentence, event):
+def test_a_fact_stated_only_by_the_other_speaker_is_dropped(chat, sentence, event):
     assert not is_stored(chat, sentence, event)
 
 
@@ -82,7 +82,7 @@ def test_a_question_is_not_stored_as_a_fact(chat, sentence):
         ("I heard Nina Simone today.", "The user listens to Nina Simone every Thursday."),
     ],
 )
-def test_a_time_that_nobody_said_is_dropped(chat, sentence):
+def test_a_fact_with_an_invented_time_is_dropped(chat, sentence):
     assert not is_stored(chat, sentence, 0)
 
 
@@ -109,7 +109,7 @@ def test_a_time_that_nobody_said_is_dropped(chat, sentence):
         ("Ich fahre Rad und höre The Cure.", "Der Nutzer fährt Fahrrad und hört The Cure.", True),
     ],
 )
-def test_a_name_is_stored_only_if_somebody_said_it(chat, sentence, is_kept):
+def test_a_name_is_stored_only_if_it_appears_in_the_chat(chat, sentence, is_kept):
     assert is_stored(chat, sentence, 0) is is_kept
 
 
@@ -139,12 +139,12 @@ def test_a_name_is_stored_only_if_somebody_said_it(chat, sentence, is_kept):
         ("Montags schwimme ich in Graz.", "The user swims in Graz on Mondays.", 0),
     ],
 )
-def test_what_the_person_says_or_agrees_to_is_stored(chat, sentence, event):
+def test_facts_that_the_user_states_or_confirms_are_stored(chat, sentence, event):
     assert is_stored(chat, sentence, event)
 
 
 @pytest.mark.parametrize("date", ["2025-06-10", "10.06.2025", "June 10th, 2025", "Tuesday, 10 June 2025"])
-def test_a_date_that_the_assistant_has_computed_too_is_stored(date):
+def test_a_date_derived_from_the_users_words_is_stored_even_if_the_assistant_states_it(date):
     chat = "I see the dentist tomorrow. | That is Tuesday, June 10th, 2025, or 10.06.2025."
     assert is_stored(chat, f"The user sees the dentist on {date}.", 0)
     assert not is_stored(chat.replace(" tomorrow", ""), f"The user sees the dentist on {date}.", 0)

@@ -58,18 +58,18 @@ def test_guarantee_4_setting_the_clock_back_an_hour_loses_no_data_and_keeps_the_
 
 
 def landed(outcome: Outcome) -> Landed:
-    """Return the first fact of an acceptance."""
+    """Return the first fact of an accepted command."""
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0]
 
 
 async def sent(data: Path, command: Command) -> str:
-    """Send a command, and return the id of what it created."""
+    """Send a command, and return the id of the record it created."""
     return str(landed(await told(data, command)).subject)
 
 
 async def told(data: Path, command: Command, key: str = "") -> Outcome:
-    """Start a server's core on the folder, send it a command, stop it; return the outcome."""
+    """Start the server core, send one command, stop the core, and return the outcome."""
     folder = FolderFiles(data)
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())

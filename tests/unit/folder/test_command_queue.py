@@ -1,4 +1,4 @@
-"""One publisher's many messages do not keep other writers waiting until all of them are decided."""
+"""A large request from one publisher does not block other writers until it completes."""
 
 import asyncio
 

@@ -51,7 +51,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a full disk is simulated by a limit that Windows lacks")
 def test_a_folder_is_readable_on_a_full_disk_and_writable_once_there_is_room(folder: Path) -> None:
-    """The program that has it open need not be restarted."""
+    """A program that has the folder open does not need a restart."""
     done = subprocess.run([sys.executable, "-c", _ON_A_FULL_DISK, folder], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
@@ -59,11 +59,11 @@ def test_a_folder_is_readable_on_a_full_disk_and_writable_once_there_is_room(fol
         assert [entry.text for entry in memory.list()] == ["Ann likes tea.", "There is room again."]
 
 
-def test_a_frozen_folder_is_abandoned_if_space_is_freed_while_it_opens(
+def test_read_only_mode_is_abandoned_if_disk_space_is_freed_while_opening(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its reader has no lock, so it must not open the database for writing."""
-    answers = iter([False, False])  # at `open_frozen`, and at the check before a connection
+    """The read-only reader holds no lock, so it must not open the database for writing."""
+    answers = iter([False, False])  # the disk is full for the first two checks only
     monkeypatch.setattr("mnemolog.server.data_folder.has_room", lambda *_: next(answers, True))
     monkeypatch.setattr("mnemolog.server.data_folder.connect", lambda *_, **__: pytest.fail("opened for writing"))
     files = FolderFiles(folder)
@@ -72,8 +72,8 @@ def test_a_frozen_folder_is_abandoned_if_space_is_freed_while_it_opens(
         files.connection()
 
 
-def test_a_folder_on_a_full_disk_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only the folder's own disk has no room here."""
+def test_backing_up_a_folder_on_a_full_disk_does_not_modify_it(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The data folder's disk is full, but the backup's is not."""
     before = {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))}
     with monkeypatch.context() as disk:
         disk.setattr("mnemolog.server.data_folder.has_room", lambda path, _: path != folder)

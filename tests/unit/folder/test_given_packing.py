@@ -20,7 +20,7 @@ PACKED = b'{"given":\x01Q6hINEqyNLTQNTIztdS1MEk01E2yMDLQTTNLSklNTEw1TjHCaQapOmMB
 ANSWER = "An answer about zebras."
 
 
-def test_the_packed_form_stays_readable():
+def test_the_packed_source_format_stays_readable():
     assert unpack_given(PACKED) == PLAIN
 
 
@@ -29,7 +29,7 @@ def test_packing_round_trips_any_bytes(pieces):
     assert unpack_given(pack_given(b"".join(pieces))) == b"".join(pieces)
 
 
-def test_a_damaged_list_fails_to_parse_as_json():
+def test_a_damaged_packed_source_list_fails_to_parse_as_json():
     with pytest.raises(ValueError, match="Expecting value"):
         json.loads(unpack_given(PACKED[:20] + b";}"))
 
@@ -55,7 +55,7 @@ def export_answer(folder):
     return answer["content"], answer["given"]
 
 
-def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder):
+def test_packed_source_lists_are_smaller_than_their_ids_and_still_verify(folder):
     for table, column in (("commands", "value"), ("facts", "value"), ("view_rows", "fields")):
         sql = f"SELECT length({column}) FROM {table} WHERE instr({column}, 'zebras')"  # noqa: S608 -- ours
         ((size,),) = execute(folder, sql)
@@ -64,8 +64,8 @@ def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder)
     assert main(["audit", "verify", "--data", str(folder)]) == 0
 
 
-def test_the_file_itself_is_smaller_for_answers_of_mixed_lengths(tmp_path, monkeypatch):
-    """A smaller row saves nothing if it still takes a whole page, so this measures the file."""
+def test_packing_shrinks_the_database_file_for_answers_of_mixed_lengths(tmp_path, monkeypatch):
+    """A smaller row saves nothing if it still takes a whole page, so the test measures the file size."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
 
     def measure_file(name):
@@ -77,12 +77,12 @@ def test_the_file_itself_is_smaller_for_answers_of_mixed_lengths(tmp_path, monke
 
     packed_bytes = measure_file("packed")
     monkeypatch.setattr("mnemolog.domain.values.given_packing._pack_list", lambda match: match[0])
-    # It is about 0.87, give or take a page or two, since random ids decide where pages split.
+    # The ratio is about 0.87. It varies by a page or two, because random ids determine where pages split.
     assert packed_bytes / measure_file("plain") < 0.92
 
 
 @pytest.mark.parametrize("lost_tables", [["view_rows"], ["facts", "view_rows"], ["facts", "commands"]])
-def test_a_repair_recovers_the_list_from_any_one_copy(folder, lost_tables):
+def test_a_repair_recovers_the_source_list_from_any_single_copy(folder, lost_tables):
     before = export_answer(folder)
     for table in lost_tables:
         column, kind = ("fields", "TEXT") if table == "view_rows" else ("value", "BLOB")
@@ -92,7 +92,7 @@ def test_a_repair_recovers_the_list_from_any_one_copy(folder, lost_tables):
     assert export_answer(folder.with_name("repaired")) == before
 
 
-def test_guarantee_7_the_text_can_be_found_in_the_file_until_it_is_erased(folder):
+def test_guarantee_7_a_packed_answers_text_is_searchable_on_disk_until_erased(folder):
     assert find_files(folder, ANSWER.encode())
     with Memory(folder) as memory:
         memory.conversation("chat", user="ann").delete()

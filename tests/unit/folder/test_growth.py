@@ -1,4 +1,4 @@
-"""How much a folder reads for a query about the past, and how much disk space a message takes."""
+"""The read cost of historical queries, and the disk usage per message."""
 
 import random
 from datetime import UTC, datetime
@@ -11,7 +11,7 @@ from mnemolog.audit import fact_index
 pytestmark = pytest.mark.unit
 
 
-def test_a_query_about_the_past_is_correct_and_reads_few_facts(tmp_path, monkeypatch):
+def test_a_historical_query_is_correct_and_reads_few_facts(tmp_path, monkeypatch):
     dice, read, read_at = random.Random(3), [], fact_index.read_at
 
     def make_text():
@@ -42,7 +42,7 @@ def test_a_query_about_the_past_is_correct_and_reads_few_facts(tmp_path, monkeyp
 
 
 @pytest.mark.slow
-def test_a_short_message_takes_at_most_three_kilobytes(tmp_path):
+def test_a_short_message_uses_at_most_three_kilobytes_on_disk(tmp_path):
     sizes = []
     for count in (100, 1_000):
         with Memory(tmp_path, model="hashing") as memory:

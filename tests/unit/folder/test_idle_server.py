@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_an_idle_server_sleeps_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without being woken, it would sleep for an hour in this test."""
+    """The server would sleep for an hour if the command did not wake it."""
     monkeypatch.setattr(log_loop, "_IDLE_WAIT_SECONDS", 3_600.0)
     folder, rounds = FolderFiles(tmp_path), 0
     with SequencingLock(folder):
@@ -46,7 +46,7 @@ def test_an_idle_server_sleeps_until_a_command_wakes_it(tmp_path: Path, monkeypa
             core.stop()
 
 
-def test_a_command_that_an_earlier_release_appends_to_the_file_is_decided(tmp_path: Path) -> None:
+def test_a_command_appended_by_an_earlier_release_is_processed(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())

@@ -67,17 +67,17 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 
 def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Server) -> None:
-    """The rewrite is too quick to notice, so it need not wait for the night."""
+    """Rewriting a small file is quick, so it need not wait for nightly maintenance."""
     until(lambda: not server.copies())
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))
     until(lambda: not server.copies())
     assert server.submit(sample_commands.add_memory("and it goes on"))
 
 
-def test_guarantee_7_a_large_file_is_not_rewritten_until_the_night(
+def test_guarantee_7_a_large_file_is_rewritten_only_during_nightly_maintenance(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A rewrite blocks writes. If one night is missed, the next one does it."""
+    """A rewrite blocks writes, so it runs at night. A missed rewrite runs the following night."""
     until(lambda: not server.copies())
     monkeypatch.setattr(sqlite, "_UNNOTICED_SECONDS", 0.0)  # treat every file as large
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))

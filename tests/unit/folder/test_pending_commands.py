@@ -31,7 +31,7 @@ def names(taken: list[PendingCommand]) -> str:
     return "".join(one.record.headers["ce_id"] for one in taken)
 
 
-def test_take_waits_for_as_many_commands_as_the_last_batch_had(
+def test_the_queue_waits_for_as_many_commands_as_the_previous_batch_had(
     loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     box, late = PendingQueue(), iter("bcde")
@@ -43,10 +43,10 @@ def test_take_waits_for_as_many_commands_as_the_last_batch_had(
     assert names(box.take(0)) == "abcde"
 
 
-def test_take_waits_at_most_once_for_commands_that_do_not_come(
+def test_the_queue_waits_at_most_once_for_commands_that_never_arrive(
     loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a small batch, it does not wait at all."""
+    """After a small batch, the queue does not wait at all."""
     box = PendingQueue()
     looks: list[float] = []
     monkeypatch.setattr("time.sleep", looks.append)
@@ -57,7 +57,7 @@ def test_take_waits_at_most_once_for_commands_that_do_not_come(
         assert len(looks) == looked
 
 
-def test_a_wake_ends_the_wait_without_a_command(loop: asyncio.AbstractEventLoop) -> None:
+def test_waking_the_queue_ends_the_wait_with_an_empty_batch(loop: asyncio.AbstractEventLoop) -> None:
     box = PendingQueue()
     box.wake()
     assert box.take(60) == []

@@ -31,13 +31,12 @@ def said(command: Command, n: int = 0) -> Envelope:
 
 
 def expiry(identifier: str) -> Envelope:
-    """Return a proposal to expire a memory, whenever it was written."""
+    """Return a proposal that expires a memory regardless of its age."""
     command = ExpireRecord(target=RecordTarget(kind="memory", id=identifier, cutoff=NOON * 2, policy=0))
     return Envelope(f"expire {identifier}", "acme", "worker/retention", slot_in(identifier), bytes(32), command)
 
 
 def place(outcome: Outcome) -> int:
-    """Return a command's offset in the log."""
     assert outcome.source is not None
     return outcome.source.offset
 

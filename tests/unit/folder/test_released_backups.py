@@ -1,4 +1,4 @@
-"""The folder, backup and erasure list written by each release can be opened and restored completely."""
+"""Folders, backups and erasure lists from every release can be opened and restored completely."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def check_folder(run: Run, folder: Path, memories: list[str]) -> None:
     assert verified.code == 0, verified
 
 
-def test_a_released_backup_is_restored_with_its_released_list(run: Run, release: str) -> None:
+def test_a_backup_from_an_earlier_release_is_restored_with_its_erasure_list(run: Run, release: str) -> None:
     """A list from before 0.2.0 does not identify its log, so the restore warns about what it may lack."""
     assert b"asthma" in Path("backup.tar").read_bytes()
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
@@ -63,8 +63,8 @@ def test_a_released_backup_is_restored_with_its_released_list(run: Run, release:
     check_folder(run, RESTORED, ["Bob likes tea."])
 
 
-def test_a_released_folder_opens_and_its_new_erasure_list_works_with_its_released_backup(run: Run) -> None:
-    """The new list may overwrite the released one, because both belong to the same log."""
+def test_a_folder_from_an_earlier_release_opens_and_its_new_erasure_list_fits_its_old_backup(run: Run) -> None:
+    """The new erasure list may overwrite the old one, because both belong to the same log."""
     check_folder(run, FOLDER, ["Bob likes tea.", "Bob came later."])
     assert run("clients", "create", "--tenant", "acme", where=Path("other")).code == 0
     assert "another log" in run("erasures", "list", "erasures.jsonl", where=Path("other")).err
@@ -77,8 +77,8 @@ def test_a_released_folder_opens_and_its_new_erasure_list_works_with_its_release
     assert "legal hold" in run("people", "erase", "bob", "--tenant", "acme", where=RESTORED).err
 
 
-def test_a_released_folder_is_repaired_from_its_views(run: Run) -> None:
-    """The first release's rows have no checksum, and no row names a conversation's stream."""
+def test_a_folder_from_an_earlier_release_is_repaired_from_its_views(run: Run) -> None:
+    """Rows from the first release have no checksum and do not record a conversation's stream."""
     with closing(sqlite3.connect(FOLDER / "mnemolog.db")) as database, database:
         database.execute("DELETE FROM commands")
         database.execute("DELETE FROM facts WHERE instr(value, ' tea.') OR instr(value, 's space')")

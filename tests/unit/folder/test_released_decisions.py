@@ -41,7 +41,7 @@ def query(sql):
         return database.execute(sql).fetchone()[0]
 
 
-def test_a_folders_decisions_survive_the_erasure_of_their_memories(run, release):
+def test_user_verdicts_survive_the_erasure_of_their_memories(run, release):
     assert query("PRAGMA user_version") == FORMATS[release]
     assert find_files(FOLDER, HOME.encode())
 
@@ -57,7 +57,7 @@ def test_a_folders_decisions_survive_the_erasure_of_their_memories(run, release)
     assert run("audit", "verify", where=FOLDER).code == 0
 
 
-def test_a_request_to_forget_reaches_a_memory_that_was_tagged_before_the_upgrade():
+def test_a_forget_request_applies_to_a_memory_tagged_before_the_upgrade():
     with models.serving() as served, Memory(FOLDER, extract_url=served.url, extract_model="m") as memory:
         served.says = MODEL
         say(memory.for_user("tags"), "request", "Please forget my address.")
@@ -86,7 +86,7 @@ def test_a_request_to_forget_made_after_the_backup_applies_to_a_restore_unless_i
     assert run("audit", "verify", where=RESTORED).code == 0
 
 
-def test_an_old_list_does_not_override_a_log_that_already_has_the_request(run):
+def test_an_old_erasure_list_does_not_override_a_forget_request_already_in_the_log(run):
     assert run("erasures", "list", "list.jsonl", where=FOLDER).code == 0
     with Memory(FOLDER) as memory:
         memory.restore(memory.list(user="forgets", retired=True)[0].id)

@@ -61,9 +61,7 @@ def rewrites(monkeypatch):
     return done
 
 
-def test_guarantee_7_a_large_folder_is_rewritten_when_it_is_closed_and_not_when_a_guest_exits(
-    folder, rewrites, monkeypatch
-):
+def test_guarantee_7_a_large_folder_is_rewritten_only_when_its_owning_process_closes_it(folder, rewrites, monkeypatch):
     monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
     with Memory(folder) as memory:
         guest = subprocess.run([sys.executable, "-c", GUEST, folder], capture_output=True, text=True, check=True)
@@ -76,7 +74,7 @@ def test_guarantee_7_a_large_folder_is_rewritten_when_it_is_closed_and_not_when_
 
 
 def test_a_search_does_not_wait_for_the_write_lock_to_store_its_cache(folder):
-    """A rewrite holds that lock throughout. Searching this many new messages creates a block for the cache."""
+    """A rewrite holds the write lock throughout. The search covers enough new messages to create a cache block."""
     with Memory(folder) as memory, ThreadPoolExecutor(1) as pool:
         notes = [{"role": "user", "text": f"Note {number} is about tea."} for number in range(150)]
         memory.conversation("notes", user="bob").add_many(notes)
@@ -94,7 +92,7 @@ def test_the_last_program_closes_a_large_folder_without_a_warning(folder, rewrit
     assert (len(rewrites), caplog.text) == (1, "")
 
 
-def test_guarantee_7_the_next_program_finishes_a_rewrite_that_a_killed_holder_postponed(folder, rewrites):
+def test_guarantee_7_the_next_program_finishes_a_rewrite_postponed_by_a_killed_process(folder, rewrites):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", LARGE_HOLDER, folder], **pipes) as holder:
         try:
@@ -111,7 +109,7 @@ def test_guarantee_7_the_next_program_finishes_a_rewrite_that_a_killed_holder_po
     assert search_files(folder, [SECRET.encode()]) == {}
 
 
-def test_a_large_folders_receipt_waits_for_the_erasers_last_round(folder, monkeypatch):
+def test_a_receipt_for_a_large_folder_waits_until_the_eraser_has_finished(folder, monkeypatch):
     monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
     monkeypatch.setattr(receipts, "_CATCH_UP_TIMEOUT_SECONDS", 60)
     # Each slow round erases one fact. The last erases the owner's name, after its rows have left the views.

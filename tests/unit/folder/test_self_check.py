@@ -59,7 +59,7 @@ async def integrity(path: Path, *, share: float = 1e9) -> Integrity:
 
 
 @pytest.mark.parametrize("seed", range(3, 6))
-def test_a_log_with_erasures_passes_the_check(tmp_path: Path, seed: int) -> None:
+def test_a_log_with_erasures_passes_the_self_check(tmp_path: Path, seed: int) -> None:
     path = tmp_path / "mnemolog.db"
     scenes.make(path, seed, 150)
     found = asyncio.run(integrity(path))
@@ -68,7 +68,7 @@ def test_a_log_with_erasures_passes_the_check(tmp_path: Path, seed: int) -> None
 
 
 @pytest.mark.parametrize("change", FOUND)
-def test_an_edit_is_noticed(scene: Path, tmp_path: Path, change: tampering.Change) -> None:
+def test_the_self_check_detects_a_modified_database(scene: Path, tmp_path: Path, change: tampering.Change) -> None:
     for number in range(4):
         path = tmp_path / f"{number}" / "mnemolog.db"
         path.parent.mkdir()
@@ -122,7 +122,7 @@ def test_an_edited_row_is_refused_and_rebuilt_at_the_next_start(scene: Path, tmp
     asyncio.run(story())
 
 
-def test_the_check_keeps_to_its_cpu_share(scene: Path, tmp_path: Path) -> None:
+def test_the_self_check_stays_within_its_cpu_share(scene: Path, tmp_path: Path) -> None:
     path = tmp_path / "mnemolog.db"
     shutil.copy(scene, path)
     wall, worked = time.monotonic(), time.thread_time()

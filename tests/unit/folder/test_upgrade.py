@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
 
 
 def everything(path: Path) -> list[FactRecord]:
-    """Return all records but the control record."""
+    """Return all records except the control record."""
 
     async def read() -> list[FactRecord]:
         log = SqliteLog(path, lambda: 0)
@@ -32,7 +32,7 @@ def everything(path: Path) -> list[FactRecord]:
 
 
 @pytest.mark.parametrize("released", sorted(FOLDERS.glob("*.db.gz")), ids=lambda path: path.name)
-def test_a_released_folder_is_upgraded_and_still_verifies(released: Path, run: Run, data: Path) -> None:
+def test_a_folder_from_an_earlier_release_is_upgraded_and_still_verifies(released: Path, run: Run, data: Path) -> None:
     """Old decisions are reproduced, views are correct or rebuilt, and pending commands are decided.
 
     If views differ: `VERSION` in `projections/views/__init__.py` must be raised with every change of a view.

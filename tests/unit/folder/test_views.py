@@ -53,7 +53,7 @@ def _copy_folder(old_folder, data, monkeypatch):
 
 
 @pytest.mark.parametrize("forgery", ["json_remove(fields, '$.next')", "json_set(fields, '$.next', 7)"])
-def test_an_old_row_raises_no_alarm_but_an_altered_one_does(run, data, forgery):
+def test_an_old_format_row_verifies_but_a_tampered_one_does_not(run, data, forgery):
     assert run("audit", "verify").code == 0
 
     edit_conversation(data, forgery)
@@ -62,10 +62,10 @@ def test_an_old_row_raises_no_alarm_but_an_altered_one_does(run, data, forgery):
     assert (verified.code, "differs from the log in next" in verified.out) == (1, True)
 
 
-def test_each_message_keeps_its_vectors_and_an_erased_one_loses_them(run, data):
+def test_a_view_upgrade_keeps_message_vectors_except_those_of_erased_messages(run, data):
     vectors = execute(data, VECTORS)
     assert len({key for key, *_ in vectors}) == len(TEXTS)
-    # Views that are behind their log may still have an erased message.
+    # Views that lag behind the log may still contain an erased message.
     execute(data, "INSERT INTO view_rows VALUES (99, 'local/message/erased', '{}', 0)")
     execute(data, "INSERT INTO view_attachments VALUES (99, 'vector', x'00')")
 
@@ -73,7 +73,7 @@ def test_each_message_keeps_its_vectors_and_an_erased_one_loses_them(run, data):
     assert execute(data, VECTORS) == vectors
 
 
-def test_views_with_the_last_intact_copy_are_kept_for_a_repair(run, data, tmp_path):
+def test_views_that_contain_the_last_intact_copy_are_kept_for_repair(run, data, tmp_path):
     execute(data, "DELETE FROM commands")
     execute(data, "DELETE FROM facts WHERE instr(value, 'I like tea.')")
 

@@ -47,13 +47,12 @@ def read_in_other_process(folder: Path) -> None:
 
 
 def list_texts(folder: Path) -> set[str]:
-    """Return the texts of Ann's memories."""
     with Memory(folder) as memory:
         return {entry.text for entry in memory.list(user="ann")}
 
 
 def read_at_one_moment(folder: Path) -> dict[str, bytes]:
-    """Return the database's files as a crash would leave them. The holder may checkpoint while they are read."""
+    """Return the database files as a crash would leave them, even if a checkpoint runs while they are read."""
     earlier = None
     while (files := {file.name: file.read_bytes() for file in folder.glob("mnemolog.db*")}) != earlier:
         earlier = files
@@ -62,13 +61,13 @@ def read_at_one_moment(folder: Path) -> dict[str, bytes]:
 
 @posix
 def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_path: Path) -> None:
-    """Reading them drops SQLite's locks, so that a plain reader would delete the write-ahead log when it closes."""
+    """Reading the files drops SQLite's locks, so another reader could delete the write-ahead log when it closes."""
     subprocess.run([sys.executable, "-c", _CRASHING_WRITER, str(tmp_path), _READER], check=True)
     assert list_texts(tmp_path) == {"before", "after"}
 
 
 @posix
-def test_another_process_does_not_truncate_the_index_of_a_log_in_use(tmp_path: Path) -> None:
+def test_another_process_does_not_truncate_the_wal_index_while_it_is_in_use(tmp_path: Path) -> None:
     """A process that believes it is alone truncates `-shm`, which this process has memory-mapped."""
     if not hasattr(pytest.importorskip("fcntl"), "F_OFD_SETLK"):
         pytest.skip("this Python has no locks that outlast the closing of another descriptor")
@@ -82,7 +81,7 @@ def test_another_process_does_not_truncate_the_index_of_a_log_in_use(tmp_path: P
 
 
 @posix
-def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
+def test_closing_the_last_connection_removes_the_write_ahead_log(tmp_path: Path) -> None:
     """A closed folder has its data in one file, and the process keeps no descriptor of it."""
     folder = FolderFiles(tmp_path)
     descriptors = len(list(Path("/dev/fd").iterdir()))
@@ -97,8 +96,8 @@ def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
     assert len(list(Path("/dev/fd").iterdir())) <= descriptors
 
 
-def test_the_programs_own_connection_keeps_its_locks(tmp_path: Path) -> None:
-    """Closing the descriptors of our own locks would drop them."""
+def test_an_applications_own_sqlite_connection_keeps_its_locks(tmp_path: Path) -> None:
+    """Closing our own lock descriptors would also drop the locks of the application's connection."""
     folder = FolderFiles(tmp_path)
     with closing(sqlite3.connect(folder.database)) as own:
         with closing(folder.connection()) as database:
@@ -110,8 +109,8 @@ def test_the_programs_own_connection_keeps_its_locks(tmp_path: Path) -> None:
 
 @posix
 @pytest.mark.parametrize("suffixes", [["-wal"], ["-shm"], ["-wal", "-shm"]])
-def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffixes: list[str]) -> None:
-    """It stops writing to the deleted file, so a copy of the folder has every acknowledged write."""
+def test_writes_are_preserved_when_the_write_ahead_log_is_deleted(tmp_path: Path, suffixes: list[str]) -> None:
+    """The process stops writing to the deleted file, so a copy of the folder contains every acknowledged write."""
     folder = tmp_path / "memory"
     with Memory(folder) as memory:
         memory.add("before", user="ann")
@@ -129,7 +128,7 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
 def test_deleting_the_log_while_a_thread_connects_causes_no_crash(
     tmp_path: Path, thread: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """These threads connect after the folder is open, and SQLite reports the deletion to them as a disk error."""
+    """Background threads connect after the folder is open, and SQLite reports the deletion as a disk error."""
     written, deleted = threading.Event(), threading.Event()
     is_frozen = FolderFiles.is_frozen  # the last check before a connection is made
 

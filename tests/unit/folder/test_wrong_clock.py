@@ -59,10 +59,10 @@ def test_after_the_clock_is_set_back_writes_and_reads_agree_on_what_has_expired(
 
 
 @pytest.mark.parametrize("ahead", [timedelta(hours=1), timedelta(days=3)])
-def test_a_memory_that_has_lost_its_key_does_not_return_when_the_clock_is_corrected(
+def test_an_expired_and_replaced_memory_stays_expired_after_the_clock_is_corrected(
     tmp_path: Path, ahead: timedelta, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It had expired according to the wrong clock, and the retention worker had not run yet."""
+    """The memory expired under the wrong clock, but the retention worker had not yet run."""
     monkeypatch.setattr("mnemolog.server.retention.loop.RetentionLoop.run", lambda _: asyncio.sleep(0))
     with Memory(tmp_path) as memory:
         memory.add("Room A", user="ann", key="room", expires=datetime.now(UTC) + timedelta(minutes=10))
@@ -71,7 +71,7 @@ def test_a_memory_that_has_lost_its_key_does_not_return_when_the_clock_is_correc
         assert [entry.text for entry in memory.list(user="ann")] == ["Room B"]
 
 
-def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> None:
+def test_messages_written_after_a_future_timestamp_are_all_found(tmp_path: Path) -> None:
     """Timestamps never decrease within a slot, so messages in different conversations can have the same one."""
     add_with_clock_ahead(tmp_path, timedelta(days=3), "Ann likes tea.", user="ann")
     with Memory(tmp_path) as memory:
@@ -80,8 +80,8 @@ def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> N
             assert memory.search_messages(f"number{number}x", user="ann")[0].text.endswith(f"number{number}x.")
 
 
-def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
-    """It is still allowed as a search bound, because that is not stored."""
+def test_a_time_outside_the_utc_range_is_rejected(tmp_path: Path) -> None:
+    """An out-of-range time is still allowed as a search bound, because bounds are not stored."""
     with Memory(tmp_path) as memory:
         for created in UNWRITABLE:
             with pytest.raises(Invalid, match="years 1 and 9999"):
@@ -95,7 +95,7 @@ def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("created", UNWRITABLE)
 def test_a_published_event_with_an_unrepresentable_time_is_refused(created: str) -> None:
-    """`POST /commands` and the inbox read events with this function."""
+    """`POST /commands` and the inbox share this parsing code."""
     data = {"target": {"agent": "a", "invoker": "bob"}, "parts": [{"content": "jazz", "created": created}]}
     event = {"specversion": "1.0", "id": "1", "type": "memory.add-memory.v1", "source": "agent/a", "data": data}
     with pytest.raises(Malformed, match="years 1 and 9999"):
@@ -103,7 +103,7 @@ def test_a_published_event_with_an_unrepresentable_time_is_refused(created: str)
 
 
 def test_unrepresentable_times_stored_by_an_earlier_release_are_readable(tmp_path: Path) -> None:
-    """They are shown as the earliest and latest possible times, and the log still verifies."""
+    """Unrepresentable times are shown as the earliest or latest possible time, and the log still verifies."""
     owner = {"agent": "assistant", "invoker": "bob"}
     slot = slot_of_command("local", "", sample_commands.add_memory("jazz", **owner))
     kinds = [

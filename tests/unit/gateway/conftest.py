@@ -5,5 +5,5 @@ import pytest
 
 @pytest.fixture(autouse=True)
 def _no_authorities(monkeypatch):
-    """Loading the system's certificates takes longer than a test, and none of these needs them."""
+    """Skip loading the system certificates, which is slow and unnecessary for these tests."""
     monkeypatch.setenv("SSL_CERT_FILE", os.devnull)

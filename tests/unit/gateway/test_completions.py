@@ -16,7 +16,7 @@ STOPPED_PIECES = format_event({"content": "Gre"}, "stop") + format_event({"conte
 
 
 def spread(event):
-    """Return an event with its JSON over several `data:` lines."""
+    """Return an event whose JSON spans several `data:` lines."""
     lines = json.dumps(json.loads(event.removeprefix(b"data:")), indent=1).splitlines()
     return "".join(f"data: {line}\n" for line in lines).encode() + b"\n"
 
@@ -51,7 +51,7 @@ def test_an_answers_text_is_read_from_every_form_of_stream(form):
 
 
 @pytest.mark.parametrize("reason", ["error", "abort", "insufficient_system_resource"])
-def test_some_finish_reasons_mean_failure(reason):
+def test_error_finish_reasons_mark_the_answer_as_failed(reason):
     assert read(FIRST + format_event({}, reason) + USAGE + DONE).has_failed
 
 

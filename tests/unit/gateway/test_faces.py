@@ -51,7 +51,7 @@ FIELDS += ["type", "events", "sequenceId", "createdAt", "deduplicationKey"]
 
 
 def checked(response: Any) -> Any:
-    """Assert what holds for every error, and return its body."""
+    """Check the properties common to all error responses, and return the body."""
     assert response.headers["content-type"] == "application/json"
     body = response.json()
     assert isinstance(body, dict)
@@ -88,7 +88,7 @@ def checked(response: Any) -> Any:
         "/" + "x" * 5_000,
     ],
 )
-def test_an_unknown_path_is_404_without_a_redirect(path: str) -> None:
+def test_an_unknown_path_returns_404_without_a_redirect(path: str) -> None:
     response = Server().send("GET", path)
     assert response.status_code == 404
     checked(response)
@@ -110,7 +110,7 @@ def test_an_unknown_route_points_to_the_docs(path: str, advice: str) -> None:
     assert "/docs" in text
 
 
-def test_native_fields_on_the_sap_route_point_to_the_native_route() -> None:
+def test_using_native_fields_on_the_sap_route_suggests_the_native_route() -> None:
     server = Server()
     assert "use /memories" in server.sap("POST", "/v1/memories", json={"text": "Likes tea.", "user": "ada"}).text
     assert "use /memories" in server.sap("POST", "/v1/memories/search", json={"query": "drinks", "user": "ada"}).text
@@ -122,7 +122,7 @@ def test_native_fields_on_the_sap_route_point_to_the_native_route() -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "OPTIONS", "TRACE", "FOO"])
-def test_an_unsupported_method_is_405(method: str) -> None:
+def test_an_unsupported_method_returns_405(method: str) -> None:
     for path, allowed in (("/v1/memories", {"GET", "HEAD", "POST"}), (SPACE, {"GET", "HEAD", "PATCH", "DELETE"})):
         response = Server().send(method, path)
         assert response.status_code == 405
@@ -139,7 +139,7 @@ def test_double_slashes_and_absolute_targets_are_normalized() -> None:
 
 
 @pytest.mark.parametrize("host", [b"", b"a b", b"[", b"[::1", b"\xff\xfe", b"evil.example", b"x:y:z"])
-def test_any_host_is_served(host: bytes) -> None:
+def test_any_host_header_is_accepted(host: bytes) -> None:
     """There is no list of allowed hosts, and a malformed host does no harm."""
     assert raw(Server(), headers=[(b"host", host)])[0] == 200
     status, body = raw(Server(), path="/v1/memories", headers=[(b"host", host)])
@@ -155,7 +155,7 @@ def test_a_get_or_delete_may_carry_a_content_type_without_a_body() -> None:
     assert server.sap("DELETE", f"/v1/memories({identifier})", headers=headers).status_code == 204
 
 
-def test_an_unexpected_exception_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unexpected_exception_returns_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
     """The message may contain a caller's text, so it is left out of both the response and the log."""
     server = Server(World(broken=True), no_auth=True)
     for path in (f"/v1/memories({id_in(1)})", SPACE):
@@ -167,7 +167,7 @@ def test_an_unexpected_exception_is_500_without_its_message(caplog: pytest.LogCa
     assert "a text that must not be shown" not in re.sub(r'message = ".*"', "", caplog.text)
 
 
-def test_an_exception_in_other_middleware_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exception_in_other_middleware_returns_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
 
     class Failing:
         def __init__(self, app: Any) -> None:
@@ -245,7 +245,7 @@ def test_a_body_that_is_too_large_is_refused(method: str, path: str) -> None:
 
 
 @pytest.mark.parametrize("declared", [b"99999999999", b"9" * 30, b"nonsense", b"-1"])
-def test_a_declared_length_is_trusted_only_if_it_is_too_large(declared: bytes) -> None:
+def test_the_content_length_header_is_used_only_to_reject_oversized_bodies(declared: bytes) -> None:
     """An oversized body is refused without being read, and an invalid length does no harm."""
     status, _ = raw(Server(no_auth=True), "POST", "/v1/memories", [(b"content-length", declared)], [b"{}"])
     assert status == 400
@@ -257,7 +257,7 @@ def test_an_endless_body_is_cut_off() -> None:
     assert (status, json.loads(body)["error"]["code"]) == (400, "400")
 
 
-def test_a_truncated_body_is_400_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_truncated_body_returns_400_and_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     """A client that disconnects is not a server error."""
     assert raw(Server(no_auth=True), "POST", "/v1/memories", [], None)[0] == 400
     assert caplog.text == ""
@@ -302,7 +302,7 @@ def test_the_readiness_check_lists_what_is_missing() -> None:
 
 
 def test_the_openapi_document_lists_exactly_the_served_routes() -> None:
-    """Both are built from the same table. This checks the result independently."""
+    """The document and the routes are built from the same table, so this test checks them independently."""
     server = Server()
     document = server.send("GET", "/openapi.json").json()
     described = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
@@ -356,7 +356,7 @@ def test_the_docs_page_lists_every_path_and_loads_nothing_external() -> None:
     assert not re.search(r'(src|href)="(http|//)', response.text)
 
 
-def test_the_page_has_an_index_and_the_fields_of_each_request_and_answer() -> None:
+def test_the_docs_page_has_an_index_and_lists_all_request_and_response_fields() -> None:
     server = Server()
     page, document = server.send("GET", "/docs").text, server.send("GET", "/openapi.json").json()
     sections = dict(re.findall(r'<section id="([^"]+)">(.*?)</section>', page, re.DOTALL))
@@ -387,7 +387,7 @@ def raw(
     chunks: list[bytes] | None = None,
     query: bytes = b"",
 ) -> tuple[int, bytes]:
-    """Send a raw ASGI request that no client would. Without chunks, the client disconnects."""
+    """Send a raw ASGI request that a normal client cannot produce. If there are no chunks, simulate a disconnect."""
     scope = {
         "type": "http",
         "asgi": {"version": "3.0"},
@@ -418,7 +418,7 @@ def raw(
 
 
 def test_published_operation_ids_stay_the_same() -> None:
-    """Generated clients name their functions after these ids."""
+    """Generated clients name their functions after operation ids."""
     ids = {f"{operation.method} {operation.path}": operation.operation_id for operation in operations()}
     published = json.loads((Path(__file__).parents[2] / "golden" / "operation-ids.json").read_bytes())
     assert {path: ids.get(path) for path in published} == published
@@ -438,7 +438,7 @@ def test_the_start_page_shows_whether_the_server_is_ready() -> None:
     assert "<script" not in page.text
 
 
-def test_a_description_is_in_the_document_and_on_the_page() -> None:
+def test_route_descriptions_appear_in_the_openapi_document_and_the_docs_page() -> None:
     server = Server()
     route = server.send("GET", "/openapi.json").json()["paths"]["/openai/v1/chat/completions"]["post"]
     assert "\n- Images are forwarded, and stored as `[image]`." in route["description"]

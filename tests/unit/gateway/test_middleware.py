@@ -21,7 +21,7 @@ OURS = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-01"
 
 @dataclasses.dataclass
 class Seen:
-    """A watcher that records its calls, and can have its own span."""
+    """A monitoring stub that records its calls and can provide its own span."""
 
     trace: str = ""
     begun_with: list[tuple[str, bool]] = dataclasses.field(default_factory=list)
@@ -36,7 +36,6 @@ class Seen:
 
 
 def ask(app: ASGIApp, method: str, url: str, **request: Any) -> httpx.Response:
-    """Send one request to an app."""
 
     async def sent() -> httpx.Response:
         transport = httpx.ASGITransport(app, raise_app_exceptions=False)
@@ -99,7 +98,7 @@ def test_an_exception_without_a_response_is_counted_as_500() -> None:
 
 @pytest.mark.parametrize(("ours", "carried"), [("", CALLER), (OURS, OURS)])
 def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> None:
-    """If this server traces, that is its own span, a child of the caller's. Otherwise it is the caller's span."""
+    """With tracing enabled, the command carries the server's child span. Otherwise it carries the caller's span."""
     seen, server = Seen(ours), Server(no_auth=True)
     app = MonitoringMiddleware(server.app, seen)
     ask(app, "POST", "/v1/memories", json=MEMORY, headers={"traceparent": CALLER})
@@ -129,7 +128,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"authorization": f"Bearer {token}"}
 
 
-def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential() -> None:
+def test_guarantee_8_metrics_require_the_metrics_token_rather_than_a_tenant_credential() -> None:
     server = Server(figures=figures, metrics_token="for prometheus")
     refused: list[Callable[[], httpx.Response]] = [
         lambda: server.send("GET", "/metrics"),
@@ -149,7 +148,7 @@ def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential
     assert opened.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
-def test_metrics_are_401_without_a_metrics_token() -> None:
+def test_the_metrics_route_returns_401_without_a_metrics_token() -> None:
     server = Server(figures=figures)
     for headers in ({}, bearer(""), bearer("x")):
         answer = server.send("GET", "/metrics", headers=headers)

@@ -20,7 +20,7 @@ ANN = UsageScope("bot", "ann")
 
 
 class Clock:
-    """A clock that stands still until it is set."""
+    """A clock that only advances when it is set."""
 
     now = NOW // HOUR * HOUR
 
@@ -45,7 +45,7 @@ def taken(recorder: Recorder) -> Sequence[UsageRecord]:
 
 
 def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
-    """At shutdown, all newer uses are written. A failed write is retried."""
+    """Pending last-use times are written at shutdown. A failed write is retried."""
     clock = Clock()
     recorder = a_recorder(clock)
     recorder.record_use("acme", "token/a")
@@ -97,7 +97,7 @@ def test_a_new_hour_begins_a_new_record() -> None:
     assert len(recorder._rolling) == 1
 
 
-def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
+def test_the_read_counter_bounds_its_memory_and_counts_dropped_reads() -> None:
     """Written records are evicted oldest first. If all are unwritten, new reads are dropped."""
     recorder = a_recorder(most=3)
     for n in range(5):
@@ -161,7 +161,7 @@ class Kept:
 
 
 def test_reads_and_searches_of_memories_are_counted() -> None:
-    """They are counted by owner. Writes and reads that find nothing are not counted."""
+    """Reads are counted per owner. Writes and reads that find nothing are not counted."""
     kept = Kept()
     sap = kept.server.sap
     body = {"agentID": "bot", "invokerID": "ann", "content": "Ann likes tea"}
@@ -249,7 +249,7 @@ def test_any_response_with_contents_counts_as_a_read() -> None:
     )
 
 
-def test_a_gateway_that_is_not_told_of_erasures_writes_no_query_twice() -> None:
+def test_a_gateway_without_erasure_notifications_never_rewrites_a_query() -> None:
     """Otherwise the next search would bring back the queries that were erased through another gateway."""
     recorder, written = a_recorder(queries=True, told_of_erasures=False), []
     for query in ("my fever", "is she gone?"):

@@ -16,7 +16,7 @@ from mnemolog.service.errors import Failure, ServiceError, field_errors, invalid
 pytestmark = pytest.mark.unit
 
 
-def test_every_reason_has_a_status_on_each_api() -> None:
+def test_every_rejection_reason_maps_to_a_status_on_each_api() -> None:
     assert set(STATUS) == set(Reason) | set(Failure)
 
 
@@ -32,7 +32,7 @@ def test_the_datarobot_api_never_returns_a_status_that_its_sdk_retries() -> None
 
 @pytest.mark.parametrize("path", ["/v1/memories", "/api/v2/memory/", "/oauth/token", "/", "/api/v22"])
 @pytest.mark.parametrize("kind", [*Reason, *Failure])
-def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | Failure, path: str) -> None:
+def test_every_error_body_is_a_json_object_with_a_plain_json_content_type(kind: Reason | Failure, path: str) -> None:
     """Both SDKs fail on an empty error, another content type or a bare list."""
     response = render_error(Problem(kind, "why"), path, {"mnemolog-command": "c"})
     assert response.headers["content-type"] == "application/json"

@@ -45,7 +45,7 @@ def test_command_ids_are_random_unless_the_caller_sends_a_key() -> None:
 
 
 def test_guarantee_10_a_blank_key_is_refused() -> None:
-    """Otherwise all such writes would count as one."""
+    """Otherwise all writes with a blank key would count as retries of each other."""
     assert Server().sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": " "}).status_code == 400
     assert Server().api("POST", "memory/new/", headers={"idempotency-key": ""}).status_code == 422
 
@@ -79,7 +79,7 @@ def test_a_timeout_error_includes_the_command_id_and_how_to_retry() -> None:
     assert sap.headers["mnemolog-command"] == world.envelopes[0].id
 
 
-def test_guarantee_5_unavailable_views_give_an_error_that_says_to_retry() -> None:
+def test_guarantee_5_unavailable_views_return_a_retryable_error() -> None:
     """A partial result is never returned."""
     server = Server(no_auth=True)
     server.world.away = True
@@ -119,7 +119,7 @@ def test_guarantee_5_a_position_not_reached_in_time_is_a_server_error() -> None:
     "text", ["x", "1", "1/2", "1/2:3:4", "-1/0:0", "4096/0:1", "1/0:" + "9" * 30, "1/0:1,", "1/0:1," * 20]
 )
 def test_guarantee_10_a_malformed_position_is_rejected(text: str) -> None:
-    """It must not be treated as already reached."""
+    """A malformed position must not be treated as already reached."""
     server = Server()
     headers = {"mnemolog-position": text}
     assert server.sap("GET", "/v1/memories", headers=headers).status_code == 400
@@ -141,7 +141,7 @@ def test_an_accepted_write_that_cannot_be_read_back_is_not_reported_as_rejected(
 
     def accept_and_go(envelope: Envelope) -> Accepted | Rejected:
         server.world.away = True
-        return replace(decide(envelope), repeated=True)  # Only a retry is answered from the views.
+        return replace(decide(envelope), repeated=True)  # Only retries read their result from the views.
 
     for method, path, status in (("POST", "/v1/memories", 504), ("POST", "/api/v2/memory/new/", 500)):
         server.world.away = False

@@ -85,7 +85,7 @@ def test_an_earlier_releases_hooks_are_removed_from_the_shared_settings(sandbox,
     assert (sandbox.project / ".claude/settings.local.json").exists() is (verb == "install")
 
 
-def test_a_repository_in_the_home_folder_is_not_the_project_of_all_its_subfolders(sandbox):
+def test_a_repository_in_the_home_folder_is_not_used_as_the_project_root(sandbox):
     folders = [sandbox.home / name for name in (".git", "notes", "taxes")]
     for folder in folders:
         folder.mkdir()
@@ -170,7 +170,7 @@ def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):
         ("/bin/my-mnemolog hook", False),
     ],
 )
-def test_only_our_own_command_is_removed(tmp_path, command, is_ours):
+def test_uninstall_removes_only_the_mnemolog_command(tmp_path, command, is_ours):
     path = tmp_path / "hooks.json"
     path.write_text(json.dumps({"hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]}}))
     assert uninstall_hooks(path) is is_ours
@@ -178,7 +178,7 @@ def test_only_our_own_command_is_removed(tmp_path, command, is_ours):
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_the_arguments_of_a_command_are_read_back(shell):
+def test_hook_arguments_round_trip_through_shell_quoting(shell):
     arguments = ["--data", 'C:\\ann\'s \u2019 "$x"', "--user=-a b"]
     assert read_arguments(join_words(["/my bin/mnemolog", "hook", *arguments], shell), shell) == arguments
 

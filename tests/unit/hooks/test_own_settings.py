@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:8799/v1", "http://127.0.0.1:8799/v1?key=wombat"])
-def test_the_next_hook_has_the_same_settings(tmp_path, monkeypatch, url):
+def test_saved_settings_are_reused_by_the_next_hook(tmp_path, monkeypatch, url):
     variables = {"EXTRACT_URL": url, "EXTRACT_MODEL": "a", "EXTRACT_KEY": "wombat", "GRACE_DAYS": "365"}
     monkeypatch.setattr(os, "environ", {f"MNEMOLOG_{name}": value for name, value in variables.items()})
     (tmp_path / "channel").mkdir()

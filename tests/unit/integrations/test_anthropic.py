@@ -1,4 +1,4 @@
-"""Claude's memory tool in a folder: files that it writes, views, changes, renames and deletes."""
+"""Tests for writing, viewing, editing, renaming and deleting files with Claude's memory tool."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ TEA = "/memories/ann/tea.md"
 
 @pytest.fixture
 def tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologMemoryTool]:
-    """Return Ann's tool in a new folder, with one file."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     found = MnemologMemoryTool(tmp_path / "data", user="ann")
     found.call({"command": "create", "path": TEA, "file_text": "Ann likes tea.\nOolong.\n"})
@@ -31,7 +30,7 @@ def tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologMe
     found.close()
 
 
-def test_a_file_is_a_memory_with_a_history(tool: MnemologMemoryTool, tmp_path: Path) -> None:
+def test_a_file_is_stored_as_a_memory_with_a_version_history(tool: MnemologMemoryTool, tmp_path: Path) -> None:
     tool.call({"command": "str_replace", "path": TEA, "old_str": "Oolong", "new_str": "Sencha"})
     tool.call({"command": "insert", "path": TEA, "insert_line": 1, "insert_text": "Hot."})
     with Memory(tmp_path / "data") as memory:
@@ -106,7 +105,7 @@ def test_an_edit_after_a_concurrent_write_is_rejected(
         assert [one.text for one in memory.list(user="ann")] == ["Ann likes coffee."]
 
 
-def test_random_commands_agree_with_the_sdks_own_tool(tool, tmp_path):
+def test_random_commands_give_the_same_results_as_the_sdks_own_tool(tool, tmp_path):
     rng, theirs = random.Random(2), BetaLocalFilesystemMemoryTool(str(tmp_path / "files"))
     paths = ["/memories/a.md", "/memories/d/b.md", "/memories/d/e/ü c.md"]
     texts = ["", " ", "aaa", "one\ntwo\n", "one\r\ntwo", "\n\n", "(an empty file)", "x\u2028y\n\n"]
@@ -153,7 +152,7 @@ def test_a_file_that_changed_since_it_was_viewed_must_be_viewed_again(tool, tmp_
         assert (entry.text, entry.metadata) == ("Nuts.\nx\n", {"checked": True})
 
 
-def test_a_long_view_is_cut_and_says_how_to_go_on(tool):
+def test_a_long_view_is_truncated_with_instructions_to_continue(tool):
     log = {"path": "/memories/log.md"}
     tool.call({"command": "create", **log, "file_text": "\n".join(map(str, range(1, 5_001)))})
     view = tool.call({"command": "view", **log})
@@ -162,7 +161,7 @@ def test_a_long_view_is_cut_and_says_how_to_go_on(tool):
     assert tool.call({"command": "view", **log, "view_range": [4_990, -1]}).endswith("5000\t5000")
 
 
-def test_with_retire_renaming_and_deleting_destroy_nothing(tool, tmp_path):
+def test_rename_and_delete_only_retire_memories_in_retire_mode(tool, tmp_path):
     careful = MnemologMemoryTool(tmp_path / "data", user="ann", retire=True)
     careful.call({"command": "rename", "old_path": TEA, "new_path": "/memories/new.md"})
     careful.call({"command": "delete", "path": "/memories/new.md"})

@@ -101,7 +101,7 @@ def test_what_other_middleware_redacts_is_not_stored(memory, middleware):
     assert list_texts(memory, "one") == ["Write to [REDACTED_EMAIL].", "I wrote to [REDACTED_EMAIL]."]
 
 
-def test_an_answer_does_not_bring_back_a_person_who_was_erased_meanwhile(memory, middleware):
+def test_an_answer_does_not_recreate_a_user_who_was_erased_mid_run(memory, middleware):
     model = ScriptedModel(replies=[lambda: memory.forget(user="ann") and "Oslo, then."])
     assert ask(create_agent(model, middleware=[middleware]), FACT, "one")["messages"][-1].text == "Oslo, then."
     assert memory.people() == []
@@ -115,7 +115,7 @@ def test_a_misspelled_option_is_refused_at_once(tmp_path):
 
 
 @pytest.mark.parametrize(("way", "is_withdrawn"), [("undo", True), ("erasure", True), ("neither", False)])
-def test_an_answer_does_not_bring_back_data_that_was_undone_or_erased_meanwhile(memory, middleware, way, is_withdrawn):
+def test_an_answer_does_not_restore_data_that_was_undone_or_erased_mid_run(memory, middleware, way, is_withdrawn):
     told = memory.conversation("earlier", user="ann").add("user", FACT)
 
     def reply():
@@ -130,7 +130,7 @@ def test_an_answer_does_not_bring_back_data_that_was_undone_or_erased_meanwhile(
     assert ("Oslo" not in repr(model.requests[-1])) is is_withdrawn
 
 
-def test_an_agent_recalls_through_the_programs_open_memory(memory):
+def test_an_agent_can_use_the_programs_open_memory_client(memory):
     memory.add(FACT, user="ann")
     model = ScriptedModel(replies=["To Oslo."])
     agent = create_agent(model, middleware=[MnemologMiddleware(memory, user="ann")])

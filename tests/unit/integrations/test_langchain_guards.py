@@ -52,13 +52,13 @@ def memory(monkeypatch):
 
 @pytest.fixture(params=["first", "last"])
 def beside(request, memory):
-    """Return a function that lists a new middleware with others."""
+    """Return a function that places the middleware before or after the given ones."""
     step = 1 if request.param == "first" else -1
     return lambda *others: [MnemologMiddleware(memory, user="ann"), *others][::step]
 
 
 class Rewriter(AgentMiddleware):
-    """Changes the messages of each request, and the reply."""
+    """Middleware that rewrites each request's messages and the reply."""
 
     def __init__(self, rewrite_messages, rewrite_reply=None):
         self._rewrite_messages, self._rewrite_reply = rewrite_messages, rewrite_reply
@@ -87,7 +87,6 @@ def ask(agent, text, way="invoke"):
 
 
 def list_messages(memory):
-    """Return the questions and answers."""
     messages = memory.conversation("chat", user="ann").messages()
     return [message for message in messages if message.role != "tool" and not message.calls]
 
@@ -115,7 +114,7 @@ def refuse(state, _runtime):
 
 
 @pytest.mark.parametrize("way", ["invoke", "ainvoke", "stream", "astream"])
-def test_the_models_input_and_the_answer_that_the_user_saw_are_stored(memory, beside, way):
+def test_the_masked_input_and_the_final_visible_answer_are_stored(memory, beside, way):
     masker = Rewriter(lambda messages: [HumanMessage(mask(message.content)) for message in messages])
     model = ScriptedModel(replies=["The door code is 4711."])
     ask(create_agent(model, middleware=beside(instructions, masker, refuse)), "Charge 12345678.", way)
@@ -128,7 +127,7 @@ def test_the_models_input_and_the_answer_that_the_user_saw_are_stored(memory, be
 @pytest.mark.parametrize(
     "rewrite", [mask, lambda text: text.replace("<", "&lt;"), lambda text: re.sub("<.*?>", "", text)]
 )
-def test_a_rewritten_context_is_not_stored_as_the_persons_words(memory, beside, rewrite):
+def test_a_rewritten_context_is_not_stored_as_user_input(memory, beside, rewrite):
     memory.add("Pays with 12345678.", user="ann", pinned=True)
     guard = Rewriter(lambda messages: [HumanMessage(rewrite(message.text)) for message in messages], mask)
     ask(create_agent(ScriptedModel(replies=["Paid by 12345678."]), middleware=beside(guard)), "What shall I bake?")
@@ -157,7 +156,7 @@ JUDGES = {
 
 
 class Guard(AgentMiddleware):
-    """Asks a judge, and returns `refuse(verdict)` or else passes the request on."""
+    """Middleware that consults a judge model, and either returns `refuse(verdict)` or forwards the request."""
 
     def __init__(self, judge, refuse=None):
         self._judge, self._refuse = JUDGES[judge], refuse
@@ -233,7 +232,7 @@ def test_a_guards_reminder_is_not_stored_as_the_question(memory, hook, user, ste
     assert stored == ["Charge [card].", "Done.", "[card]", "Done."]
 
 
-def test_an_answer_under_review_is_stored_as_the_resumed_run_returns_it(memory, beside):
+def test_a_reviewed_answer_is_stored_in_its_final_form(memory, beside):
     @after_agent
     def review(state, _runtime):
         return {"messages": [AIMessage(interrupt("Review it."), id=state["messages"][-1].id)]}
@@ -309,7 +308,7 @@ def test_a_model_call_in_a_thread_is_stored_or_gets_a_warning_with_the_remedy(me
     assert ("ContextThreadPoolExecutor" in caplog.text) is not is_observable
 
 
-def test_the_middleware_in_a_plain_thread_fails_with_a_remedy_that_works(memory):
+def test_running_the_middleware_in_a_plain_thread_fails_with_a_working_remedy(memory):
     def run(executor):
         middleware = [build_time_limit(executor), MnemologMiddleware(memory, user="ann")]
         ask(create_agent(ScriptedModel(replies=["Noted."]), middleware=middleware), "Send my orders to Oslo.")
@@ -331,7 +330,7 @@ def test_without_langchains_private_handler_a_run_is_stored_and_the_program_is_w
     assert "List MnemologMiddleware last" in caplog.text
 
 
-def test_langchain_still_names_its_nodes_and_marks_its_summaries(memory):
+def test_langchain_node_names_and_summary_markers_are_as_expected(memory):
     summarizer = SummarizationMiddleware(
         ScriptedModel(replies=["They baked."]), trigger=("messages", 3), keep=("messages", 1)
     )
@@ -350,7 +349,7 @@ def test_langchain_still_names_its_nodes_and_marks_its_summaries(memory):
 @pytest.mark.parametrize(
     ("setting", "system_marks", "is_marked"), [({"ttl": "1h"}, 1, True), ({"ttl": "1h"}, 2, False), (None, 0, False)]
 )
-def test_the_history_gets_a_claude_cache_mark_if_caching_is_on_and_a_mark_is_available(
+def test_the_history_gets_a_claude_cache_mark_if_caching_is_enabled_and_a_mark_is_free(
     beside, setting, system_marks, is_marked
 ):
     class BindingModel(ScriptedModel):
@@ -427,7 +426,7 @@ def sign(messages):
 
 
 class SigningModel(ScriptedModel):
-    """Refuses thinking if anything before it has changed."""
+    """A model that rejects a thinking block if any earlier message has changed."""
 
     def _generate(self, messages, *_others, **_options):
         for place, message in enumerate(messages):
@@ -440,7 +439,7 @@ class SigningModel(ScriptedModel):
         return result
 
 
-def test_a_request_changes_only_from_the_last_question_on(memory):
+def test_the_request_prefix_before_the_last_question_stays_stable(memory):
     @tool("track")
     def remember() -> str:
         """Store a memory, which would change the context."""
@@ -479,7 +478,7 @@ def test_a_run_resumed_by_another_request_does_not_bring_back_erased_data(memory
     assert [message.withdrawn for message in list_messages(memory)] == expected[erased]
 
 
-def test_a_question_with_parts_keeps_them_for_the_model(memory):
+def test_a_multipart_question_reaches_the_model_intact(memory):
     parts = [{"type": "text", "text": "What is this?"}, {"type": "image", "base64": "QUJD", "mime_type": "image/png"}]
     model = ScriptedModel(replies=["A cake."])
     ask(create_agent(model, middleware=[MnemologMiddleware(memory, user="ann")]), parts)
@@ -496,11 +495,11 @@ def run_tool(memory, question, result):
     return model.requests[-1], stored_question.text, stored_result.text
 
 
-def test_an_awkward_result_is_stored(memory):
+def test_a_result_with_invalid_unicode_and_binary_data_is_sanitized_and_stored(memory):
     check_awkward_result(run_tool(memory, "Pay.", AWKWARD_RESULT)[-1])
 
 
-def test_a_picture_in_a_result_leaves_a_placeholder(memory):
+def test_an_image_in_a_result_is_stored_as_a_placeholder(memory):
     parts = [{"type": "text", "text": "The screen:"}, {"type": "image_url", "image_url": {"url": PICTURE_URL}}]
     assert run_tool(memory, "Look.", parts)[-1] == "The screen:\n[image]"
 

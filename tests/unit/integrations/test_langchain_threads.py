@@ -42,7 +42,7 @@ def make_agent(memory, *replies, tools=(track,), others=(), has_checkpoints=True
     ), model
 
 
-def test_a_return_to_an_old_branch_reinstates_it(memory, talk):
+def test_returning_to_an_old_branch_reinstates_its_messages(memory, talk):
     agent, _ = make_agent(memory, "5000 mg.", "250 mg.", "Yes.")
     agent.invoke({"messages": "Dose?"}, THREAD)
     old_end = agent.get_state(THREAD).config
@@ -74,8 +74,8 @@ def test_an_erased_edit_that_kept_its_id_is_not_mistaken_for_the_first_version(m
     assert "Book Oslo." not in list_live_texts(talk)
 
 
-def test_a_thread_without_refs_loses_a_message_that_is_erased_after_its_next_turn(memory, talk):
-    """Release 0.3.0 stored only the texts."""
+def test_a_message_erased_from_a_thread_without_refs_is_no_longer_sent(memory, talk):
+    """Release 0.3.0 stored messages without refs."""
     talk.begin_turn("My password is hunter2.").finish("Noted.")
     history = [HumanMessage("My password is hunter2.", id="old"), AIMessage("Noted.", id="reply")]
     agent, model = make_agent(memory, "At nine.", "I do not know.")
@@ -105,7 +105,7 @@ def test_two_agents_of_one_run_keep_each_others_answers(memory, talk):
     assert list_live_texts(talk) == ["How?", "By air.", "By sea."]
 
 
-def test_a_history_that_the_program_resends_loses_an_erased_answer_with_a_long_id(memory, talk):
+def test_an_erased_answer_with_a_long_id_is_removed_from_a_resent_history(memory, talk):
     agent, model = make_agent(
         memory, AIMessage("Take hunter2.", id="resp_" + "x" * 2_000), "Hi.", has_checkpoints=False
     )
@@ -117,7 +117,7 @@ def test_a_history_that_the_program_resends_loses_an_erased_answer_with_a_long_i
 
 
 def test_messages_without_refs_are_found_by_their_text(memory, talk):
-    """Release 0.3.0 stored none, and a program may resend bare texts."""
+    """Release 0.3.0 stored no refs, and a program may resend plain texts."""
     history = [("user", LIE), ("assistant", "Noted."), ("user", "Yes."), ("assistant", "Fine.")]
     added = talk.add_many([{"role": role, "text": text} for role, text in history])
     memory.undo(conversation="chat", user="ann", until=added[1].created).apply()
@@ -128,7 +128,7 @@ def test_messages_without_refs_are_found_by_their_text(memory, talk):
     assert len(talk.messages()) == 6
 
 
-def test_a_question_that_is_erased_before_an_approval_is_hidden_with_its_steps(memory, talk, caplog):
+def test_a_question_erased_before_approval_is_hidden_along_with_its_tool_steps(memory, talk, caplog):
     step = AIMessage("", tool_calls=[{"name": "track", "args": {"account": "XX6666"}, "id": "call"}])
     agent, model = make_agent(memory, step, "Done.", others=[HumanInTheLoopMiddleware({"track": True})])
     agent.invoke({"messages": LIE}, THREAD)
@@ -151,7 +151,7 @@ def test_a_result_that_is_too_large_to_store_is_truncated(memory, talk):
 
 
 @pytest.mark.parametrize("start", ["first checkpoint", "last checkpoint", "no checkpointer"])
-def test_only_a_fork_before_the_first_question_gives_a_warning(memory, caplog, start):
+def test_a_warning_is_logged_only_for_a_fork_before_the_first_question(memory, caplog, start):
     agent, _ = make_agent(memory, "Oslo is booked.", call_track(), "Done.", has_checkpoints=start != "no checkpointer")
     agent.invoke({"messages": "Book Oslo."}, THREAD)
     config = THREAD

@@ -27,7 +27,6 @@ PERSON = ("memories", "{user}")
 
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologStore]:
-    """Return a store in a new folder."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     found = MnemologStore(tmp_path / "data")
     yield found
@@ -67,7 +66,7 @@ def test_a_search_covers_all_namespaces_below_a_prefix(store: MnemologStore) -> 
     assert store.list_namespaces(prefix=("memories",), max_depth=1) == [("memories",)]
 
 
-def test_a_long_message_finds_memories(store: MnemologStore) -> None:
+def test_a_long_message_works_as_a_search_query(store: MnemologStore) -> None:
     """Graphs use a chat's last message as their query."""
     store.put(ANN, "a", {"text": "likes tea"})
     assert [item.key for item in store.search(ANN, query="tea " * 2_000)] == ["a"]
@@ -96,7 +95,7 @@ def test_a_prefix_matches_only_whole_namespace_labels(store: MnemologStore) -> N
     assert store.list_namespaces(suffix=("c",)) == [("a", "b", "c")]
 
 
-def test_a_batch_reads_before_it_writes_and_its_last_write_wins(store: MnemologStore) -> None:
+def test_a_batch_runs_reads_before_writes_and_the_last_write_wins(store: MnemologStore) -> None:
     store.put(ANN, "k", {"n": 1})
     operations = [PutOp(ANN, "k", {"n": 2}), GetOp(ANN, "k"), PutOp(ANN, "k", {"n": 3})]
     found = store.batch(operations)
@@ -105,7 +104,7 @@ def test_a_batch_reads_before_it_writes_and_its_last_write_wins(store: MnemologS
 
 
 def test_forgetting_a_user_erases_the_namespace(store: MnemologStore, tmp_path: Path) -> None:
-    """Each namespace is a user in the underlying memory."""
+    """Each namespace maps to a user in the underlying memory."""
     store.put(ANN, "k", {"n": 1})
     with Memory(tmp_path / "data") as memory:
         memory.forget(user="memories.ann")
@@ -115,7 +114,7 @@ def test_forgetting_a_user_erases_the_namespace(store: MnemologStore, tmp_path: 
 def test_memories_of_another_agent_can_be_used_through_the_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They are found, read and deleted like the store's own items, by key or by id."""
+    """Another agent's memories can be searched, read and deleted like store items, by key or by id."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path) as memory:
         tea = memory.add("Ann likes tea.", user="ann")
@@ -174,8 +173,8 @@ def as_rows(items):
 
 
 @pytest.mark.parametrize("user_from", [PERSON, pytest.param([PERSON, ("{user}",)], marks=pytest.mark.slow)])
-def test_random_operations_agree_with_langgraphs_own_store(store, tmp_path, user_from):
-    """The first third is written without `user_from`, and migrated after the second."""
+def test_random_operations_give_the_same_results_as_the_langgraph_store(store, tmp_path, user_from):
+    """The first third of the operations run without `user_from`. Their items are migrated after the second third."""
     rng, theirs = random.Random(len(str(user_from))), InMemoryStore()
     with losing_answers(tmp_path / "data") as lossy:
         for step in range(90):
@@ -226,9 +225,9 @@ def test_a_corrected_text_is_written_back_to_its_field(store, memory):
     assert len(store.search(BOB, filter={"text": "well"})) == 1
 
 
-def test_items_of_earlier_releases_are_read_and_moved_with_their_corrections(personal, memory):
+def test_items_from_earlier_releases_are_migrated_with_their_corrections(personal, memory):
     for key in ("kept", "corrected"):
-        for text in ("first", "second"):  # as put(…, index=["text"]) stored them
+        for text in ("first", "second"):  # the old format of put(…, index=["text"])
             metadata = {"value": {"text": text, "n": 1}, "hidden": False}
             entry = memory.add(text, user="memories.ann", agent="langgraph", key=key, metadata=metadata)
     memory.update(entry.id, text="third")
@@ -255,7 +254,7 @@ def test_an_interrupted_migration_loses_and_duplicates_nothing(store, personal, 
     assert [entry.user for entry in memory.list()] == ["ann"]
 
 
-def test_forgetting_a_person_reaches_all_their_namespaces(personal, memory):
+def test_forgetting_a_user_erases_all_their_namespaces(personal, memory):
     for namespace in (ANN, (*ANN, "work"), BOB, ("memories", "cy@example%2Eorg"), ("docs", "ann")):
         personal.put(namespace, "k", {"n": 1})
     memory.forget(user="ann")
@@ -280,13 +279,13 @@ def test_ranking_does_not_depend_on_namespaces(store):
     assert [(item.key, item.score) for item in apart] == [(item.key, pytest.approx(item.score)) for item in together]
 
 
-def test_paging_a_query_goes_past_the_limit_of_one_search(store):
+def test_paging_continues_beyond_the_limit_of_a_single_search(store):
     store.batch([PutOp(ANN, str(n), {"text": f"tea {n}"}) for n in range(110)])
     pages = [store.search(ANN, query="tea", limit=100, offset=offset) for offset in (0, 100)]
     assert sorted(int(item.key) for page in pages for item in page) == list(range(110))
 
 
-def test_retired_items_are_gone_until_they_are_restored(memory, tmp_path):
+def test_retired_items_are_hidden_until_they_are_restored(memory, tmp_path):
     store = MnemologStore(tmp_path / "data", retire=True)
     entry = memory.add("tea", user="ann", agent="langgraph")
     store.delete(("ann",), entry.id)
@@ -296,7 +295,7 @@ def test_retired_items_are_gone_until_they_are_restored(memory, tmp_path):
     asyncio.run(store.close())
 
 
-def test_the_first_item_that_forget_would_miss_gives_a_warning(store, caplog):
+def test_a_namespace_without_a_user_pattern_logs_one_warning(store, caplog):
     MnemologStore(store._memory, user_from=PERSON).put(ANN, "diet", {"text": "vegan"})
     store.put(("ann",), "diet", {"text": "vegan"})
     assert "user_from" not in caplog.text

@@ -30,7 +30,7 @@ def is_stored_again(memory, monkeypatch):
     def write_twice(write):
         write()
         assert is_stored()
-        memory.forget(user="local", receipt=True)  # It waits for the eraser, so the slot is quiet afterwards.
+        memory.forget(user="local", receipt=True)  # Waits for the eraser, which leaves the slot idle.
         pass_days(monkeypatch, 3)
         write()
         return is_stored()

@@ -1,4 +1,4 @@
-"""Finding the user's messages among those that a guard has rewritten."""
+"""Matching the user's original messages to those rewritten by a guard."""
 
 import pytest
 

@@ -95,7 +95,7 @@ def test_compaction_shortens_the_prompt_and_keeps_each_message_once(chat, has_co
     assert json.loads(chat.read(6)) == json.loads(chat.read())[-6:]
 
 
-def test_a_snapshot_has_each_field_of_the_sdks_private_class():
+def test_the_snapshot_has_every_field_of_the_sdks_private_class():
     assert {field.name for field in fields(_CompactionSnapshot)} <= set(Snapshot._fields)
 
 
@@ -109,7 +109,7 @@ def test_an_undo_invalidates_the_summary(chat):
 
 @pytest.mark.parametrize("when", ["before", "during", "after"])
 @pytest.mark.parametrize("secret", ["hunter2", "walnuts"])
-def test_no_summary_survives_the_erasure_of_a_message_or_of_its_context(chat, secret, when):
+def test_a_summary_is_removed_when_a_message_or_its_context_is_erased(chat, secret, when):
     def erase(now):
         if when == now:
             chat.own.plan_erasure(containing=secret).apply()
@@ -124,7 +124,7 @@ def test_no_summary_survives_the_erasure_of_a_message_or_of_its_context(chat, se
     assert ("opaque" in chat.read()) == (when == "after")
 
     erase("after")
-    left = str(chat.talk.messages()) + chat.read()  # In this order, since a session may never be read again.
+    left = str(chat.talk.messages()) + chat.read()  # Check before reading, which may never happen.
     assert [word in left for word in ("opaque", secret, "TK-1")] == [False, False, True]
 
 
@@ -135,7 +135,7 @@ def test_deleting_a_message_removes_only_the_summaries_after_it(chat):
         assert ("opaque" in str(chat.talk.messages())) == stays
 
 
-def test_what_another_writer_adds_meanwhile_follows_the_summary(chat):
+def test_a_message_added_during_compaction_follows_the_summary(chat):
     chat.ask("Lamp?")
     chat.meanwhile = lambda: chat.talk.add("user", "Hello?")
     chat.compact_now()
@@ -149,7 +149,7 @@ def test_pop_item_removes_the_last_answer_and_not_the_summary(chat):
 
 
 @pytest.mark.parametrize("is_outside", [False, True])
-def test_an_encrypted_session_is_compacted_without_a_loss(chat, is_outside):
+def test_an_encrypted_session_is_compacted_without_data_loss(chat, is_outside):
     if is_outside:
         chat.session = EncryptedSession("help", chat.session, "made-up")
     else:

@@ -21,11 +21,11 @@ STORED = to_message(ITEM)
         ({"metadata": STORED["metadata"] | {BY_PERSON: True}}, "user"),
         ({"metadata": {BY_PERSON: True}}, "user"),
         ({"role": "user"}, "user"),
-        ({"text": ""}, "user"),  # The guard marks no message without words.
+        ({"text": ""}, "user"),  # Empty messages are never marked.
     ],
 )
 @pytest.mark.parametrize("for_model", [True, False])
 def test_a_system_item_written_by_a_person_is_sent_as_a_user_message(changes, role, for_model):
-    """This also holds without `for_model`, because a wrapping session may not say that the Runner is reading."""
+    """The role also changes without `for_model`, because a wrapping session may hide that the Runner is reading."""
     message = Message(id="1", created=datetime.now(UTC), number=0, **STORED | changes)
     assert [stored.item for stored in list_items([message], for_model=for_model)] == [ITEM | {"role": role}]

@@ -31,7 +31,7 @@ PLAIN = agents.RunConfig(tracing_disabled=True)
 
 
 class LangChainChat:
-    """Each run has a new adapter. `track` waits for an approval, which a run without a question gives."""
+    """A chat that creates a new adapter per run. Running it without a question approves the pending `track` call."""
 
     def __init__(self, memory, user):
         self._memory, self._user, self._saver = memory, user, InMemorySaver()
@@ -144,7 +144,7 @@ def test_a_resumed_run_keeps_its_lookup_results_and_signed_thinking_unless_they_
     assert own.conversation("chat").messages()[-1].withdrawn == is_erased
 
 
-def test_the_model_can_widen_neither_the_user_nor_the_filters(chat, fact):
+def test_the_model_cannot_override_the_user_or_the_filters(chat, fact):
     wider = ("context", {"query": "daily medication", "user": "bob", "until": "2999-01-01"})
     *_, prompt = chat.run(QUESTION, wider, ("context", {}), "Sorry.", until="2001-01-01", timezone="Asia/Seoul")
     assert "medication is" not in prompt
@@ -158,7 +158,7 @@ def test_an_agents_run_without_recall_raises_an_error_that_says_what_is_missing(
         asyncio.run(agents.Runner.run(agent, QUESTION, run_config=PLAIN))
 
 
-def test_langchains_asynchronous_sub_agent_searches_within_its_callers_turn(memory, tenant, own, fact):
+def test_an_async_langchain_sub_agent_searches_within_its_callers_turn(memory, tenant, own, fact):
     def make_agent(name, arguments, *tools):
         model = ScriptedModel(
             replies=[AIMessage("", tool_calls=[{"name": name, "args": arguments, "id": name}]), "So."]

@@ -26,14 +26,13 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologMemoryStore]:
-    """Return Ann's store in a new folder."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     found = MnemologMemoryStore(tmp_path / "data", user="ann")
     yield found
     asyncio.run(found.close())
 
 
-def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Path) -> None:
+def test_the_strands_memory_manager_can_add_and_search_memories(store: MnemologMemoryStore, tmp_path: Path) -> None:
     """A text extracted twice is stored once.
 
     Other agents can see it, but the store cannot see other users' memories.
@@ -52,7 +51,7 @@ def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Pat
 def test_shared_memories_are_labelled_and_the_agents_tool_cannot_delete_them(
     store: MnemologMemoryStore, tmp_path: Path
 ) -> None:
-    """Pinned memories come first. Shared matches alternate with the user's own."""
+    """Pinned memories come first. Shared matches alternate with the user's own matches."""
     with Memory(tmp_path / "data", settings={"shared": True}) as memory:
         memory.add_many([{"text": "Ann likes tea."}, {"text": "Ann has a cat."}], user="ann")
         rules = memory.add_many([{"text": "Be brief.", "pinned": True}, {"text": "The tea is free."}], user=SHARED)
@@ -66,13 +65,13 @@ def test_shared_memories_are_labelled_and_the_agents_tool_cannot_delete_them(
         assert len(memory.list(user=SHARED)) == 2
 
 
-def test_a_long_message_finds_memories(store: MnemologMemoryStore) -> None:
+def test_a_long_message_works_as_a_search_query(store: MnemologMemoryStore) -> None:
     """The manager uses the user's entire message as its query."""
     asyncio.run(store.add("Ann likes tea."))
     assert [found.content for found in asyncio.run(store.search("tea " * 2_000))] == ["Ann likes tea."]
 
 
-def test_an_agent_deletes_by_the_id_that_it_has_found(store: MnemologMemoryStore, tmp_path: Path) -> None:
+def test_an_agent_can_delete_a_memory_by_the_id_from_a_search(store: MnemologMemoryStore, tmp_path: Path) -> None:
     [delete] = [tool for tool in MemoryManager(stores=[store]).tools if tool.tool_name == "delete_from_memory"]
     entry = asyncio.run(store.add("Ann likes tea."))
     with Memory(tmp_path / "data") as memory:
@@ -87,7 +86,7 @@ def test_an_agent_deletes_by_the_id_that_it_has_found(store: MnemologMemoryStore
 
 
 def test_invalid_arguments_are_rejected(store: MnemologMemoryStore, tmp_path: Path) -> None:
-    """The framework's own stores do the same. An empty query finds nothing."""
+    """The framework's own stores also reject invalid arguments. An empty query finds nothing."""
     asyncio.run(store.add("Ann likes tea."))
     assert asyncio.run(store.search(" ")) == []
     with pytest.raises(ValueError, match="at least 1"):
@@ -110,7 +109,7 @@ def test_any_store_name_gives_a_valid_and_unique_tool_name(store):
     assert len(names) == 6
 
 
-def test_random_additions_agree_with_strands_own_store(store, tmp_path):
+def test_random_additions_give_the_same_results_as_the_strands_store(store, tmp_path):
     async def run(one):
         rng = random.Random(4)
         await one.add("tea " * 100_000)
@@ -133,7 +132,7 @@ def test_extracting_a_text_again_does_not_undo_a_correction(store, tmp_path):
         assert memory.list() == [corrected]
 
 
-def test_with_retire_the_tool_says_so_and_destroys_nothing(store, tmp_path):
+def test_the_delete_tool_only_retires_memories_in_retire_mode(store, tmp_path):
     careful = MnemologMemoryStore(tmp_path / "data", user="ann", retire=True)
     [delete], entry = careful.get_tools(), asyncio.run(store.add("Tea."))
     assert "restored" in delete.tool_spec["description"]
@@ -160,7 +159,7 @@ class ScriptedModel(Model):
         yield {"messageStop": {"stopReason": "end_turn"}}
 
 
-def test_an_agents_request_has_earlier_chats_only_if_asked(store, tmp_path):
+def test_earlier_chats_are_included_in_an_agents_request_only_if_enabled(store, tmp_path):
     model = ScriptedModel()
     with_chats = MnemologMemoryStore(tmp_path / "data", user="ann", chats=True)
     with Memory(tmp_path / "data") as memory:
@@ -174,7 +173,7 @@ def test_an_agents_request_has_earlier_chats_only_if_asked(store, tmp_path):
     assert [("Oslo" in request, "Lima" in request) for request in model.requests] == [(False, False), (True, False)]
 
 
-def test_a_pinned_memory_reaches_the_model_beside_closer_ones(store, tmp_path, caplog):
+def test_a_pinned_memory_reaches_the_model_despite_closer_matches(store, tmp_path, caplog):
     model = ScriptedModel()
     agent = Agent(model=model, memory_manager=MemoryManager(stores=[store]), callback_handler=None)
     with Memory(tmp_path / "data") as memory:
@@ -189,7 +188,7 @@ def test_a_pinned_memory_reaches_the_model_beside_closer_ones(store, tmp_path, c
     assert "6 memories are pinned" in caplog.text
 
 
-def test_a_message_is_dated_in_the_persons_zone():
+def test_a_message_is_dated_in_the_users_time_zone():
     zones = iter(["Asia/Seoul", "America/Lima"])
     with Memory(":memory:", model="hashing") as memory:
         memory.conversation("earlier", user="ann").add("user", "My parcel is late.", created="2020-01-01T20:00:00Z")

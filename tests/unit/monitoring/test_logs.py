@@ -55,7 +55,7 @@ def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, li
 
 
 @pytest.mark.parametrize(("terminal", "lines"), [(False, 3), (True, 1)])
-def test_a_terminal_does_not_log_again_what_was_printed(
+def test_printed_startup_messages_are_not_logged_again_on_a_terminal(
     terminal: bool, lines: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Startup messages are printed on a terminal, but a collected log must include them."""
@@ -68,7 +68,7 @@ def test_a_terminal_does_not_log_again_what_was_printed(
     assert len(capsys.readouterr().err.splitlines()) == lines
 
 
-def test_a_warning_that_repeats_does_not_fill_the_disk(
+def test_a_repeated_warning_does_not_fill_the_disk(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """While Kafka is down, its client logs the same error hundreds of times a second. Requests are always logged."""
@@ -133,7 +133,7 @@ def test_an_exceptions_message_is_left_out_of_the_log(formatter: logging.Formatt
 
 
 @pytest.mark.parametrize("formatter", [JsonFormatter(), Text("%(message)s")], ids=["json", "text"])
-def test_our_own_and_system_errors_are_logged_with_their_message(formatter: logging.Formatter) -> None:
-    """Their messages never contain a caller's text."""
+def test_mnemolog_and_system_errors_are_logged_with_their_message(formatter: logging.Formatter) -> None:
+    """The messages of these error types never contain user data."""
     assert "Redis is away" in logged(formatter, Unavailable("Redis is away"))
     assert "No space left" in logged(formatter, OSError(28, "No space left"))

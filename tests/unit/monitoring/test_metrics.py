@@ -29,7 +29,6 @@ pytestmark = pytest.mark.unit
 
 
 def record(command: Command, offset: int) -> CommandRecord:
-    """Return a command's record at an offset."""
     slot = slot_of_command("acme", "id", command) or 0
     sound = encode_command(Envelope(f"id-{offset}", "acme", "agent/x", slot, bytes([offset] * 32), command))
     return CommandRecord(sound.key, sound.headers, sound.value, offset, 1_795_000_000_000_000 + offset)
@@ -114,7 +113,7 @@ def test_metrics_show_the_state_and_lag_of_each_partition() -> None:
 
 
 def test_lag_is_the_age_of_the_newest_processed_record(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At the end of the topic, the lag is zero, and grows while no worker runs."""
+    """Lag is zero at the end of the topic, and grows while no worker runs."""
     assert PartitionHealth(0).behind is None
     condition = PartitionHealth(0)
     monkeypatch.setattr("time.time", lambda: 1_000.0)

@@ -28,7 +28,6 @@ SECRET = "a caller's own words"
 
 
 def envelope(trace: str) -> Envelope:
-    """Return a command with or without a traceparent."""
     return Envelope(
         "id", "acme", "agent/x", slot_of("acme", "bot", "ann"), bytes(32), sample_commands.add_memory(), trace
     )
@@ -36,7 +35,6 @@ def envelope(trace: str) -> Envelope:
 
 @pytest.fixture
 def spans() -> InMemorySpanExporter:
-    """Return an in-memory span exporter."""
     return InMemorySpanExporter()
 
 
@@ -126,7 +124,7 @@ def test_a_command_is_traced_from_its_decision_to_its_projection(
     assert (decided.end_time or 0) - (decided.start_time or 0) == 500_000_000
 
 
-def test_without_the_library_the_error_names_its_extra(monkeypatch):
+def test_a_missing_tracing_library_error_names_the_extra_to_install(monkeypatch):
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
     with pytest.raises(BadConfiguration, match="the `tracing` extra"):
         create_tracing("gateway", {"OTEL_TRACES_EXPORTER": "console"})

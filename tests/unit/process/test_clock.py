@@ -60,7 +60,7 @@ def test_a_clock_far_from_the_logs_last_entry_is_reported() -> None:
 def test_timestamps_return_to_the_clock_after_a_jump_into_the_future(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """New entries use the clock again. A step back of only an hour still keeps timestamps increasing."""
+    """New entries use the system clock again. After a step back of only an hour, timestamps keep increasing."""
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
 

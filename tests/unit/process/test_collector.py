@@ -1,4 +1,4 @@
-"""Opening a folder leaves the program's garbage collector as it was."""
+"""Opening a folder does not change the program's garbage collector settings."""
 
 import gc
 import os
@@ -28,12 +28,12 @@ assert "mnemolog.service.learning.use_cases" not in sys.modules
 
 
 @pytest.mark.parametrize("setup", ["", "gc.disable()", "gc.freeze(); gc.set_threshold(900, 5, 5)"])
-def test_a_program_keeps_its_collectors_settings(setup):
+def test_opening_a_folder_preserves_the_garbage_collector_settings(setup):
     subprocess.run([sys.executable, "-c", PROGRAM.format(setup)], check=True)
 
 
 @pytest.mark.parametrize("error", [ImportError, KeyboardInterrupt])
-def test_a_failed_import_resumes_the_collector(error):
+def test_a_failed_import_reenables_the_garbage_collector(error):
     def fail():
         with pause_collector():
             assert not gc.isenabled()
@@ -45,7 +45,7 @@ def test_a_failed_import_resumes_the_collector(error):
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-def test_a_process_forked_during_the_pause_has_its_collector_enabled():
+def test_a_process_forked_during_a_gc_pause_has_its_collector_enabled():
     program = (
         "import gc, os\n"
         "from mnemolog.process.collector import pause_collector\n"

@@ -1,4 +1,4 @@
-"""The processes of an audit or a rebuild end with the command."""
+"""The worker processes of an audit or rebuild exit with the command."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""In a pipe, only long work reports its progress."""
+"""When output is piped, only long operations report progress."""
 
 from types import SimpleNamespace
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.unit
     [([0, 1, 2, 3], False, []), ([0, 6, 7, 8], False, [1, 3]), ([0, 1, 2, 3], True, [0, 3])],
     ids=["short", "long", "at once"],
 )
-def test_the_first_seconds_are_silent(monkeypatch, capsys, seconds, at_once, printed):
+def test_no_progress_is_printed_during_the_first_seconds(monkeypatch, capsys, seconds, at_once, printed):
     clock = iter([0, *seconds])
     monkeypatch.setattr(progress_bar, "time", SimpleNamespace(monotonic=lambda: next(clock)))
 

@@ -22,7 +22,7 @@ onnxruntime.get_available_providers()
 """
 
 
-def test_onnx_runtime_leaves_no_identifier_of_this_machine(tmp_path: Path) -> None:
+def test_onnx_runtime_stores_no_machine_identifier(tmp_path: Path) -> None:
     """Telemetry is disabled before the runtime is imported, so its cache folder is never created."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("ORT_", "XDG_", "MNEMOLOG_"))}
     environment = kept | {

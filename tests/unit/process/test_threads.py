@@ -28,7 +28,7 @@ sys.exit(main(["serve", "--port", "0", "--data", sys.argv[1]]))
 
 
 class Waiting:
-    """Works until it is stopped, or fails at once."""
+    """A task that runs until it is stopped, or fails immediately."""
 
     def __init__(self, *, fails: bool = False) -> None:
         self.fails = fails
@@ -56,7 +56,7 @@ def test_stop_ends_and_joins_the_thread() -> None:
     HostedThread("waiting", Waiting()).stop()
 
 
-def test_a_failure_calls_on_failure_and_is_kept() -> None:
+def test_a_thread_failure_is_recorded_and_triggers_the_callback() -> None:
     told = threading.Event()
     thread = HostedThread("waiting", Waiting(fails=True))
     thread.on_failure = told.set
@@ -67,7 +67,7 @@ def test_a_failure_calls_on_failure_and_is_kept() -> None:
 
 
 def test_a_server_exits_if_its_retention_thread_fails(tmp_path: Path) -> None:
-    """It exits with 1 so that its supervisor notices. Otherwise hidden data would never be erased."""
+    """The server exits with status 1 so that its supervisor notices. Otherwise hidden data would never be erased."""
     command = [sys.executable, "-c", _SERVE_BROKEN, str(tmp_path / "data")]
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=90, env=environment)

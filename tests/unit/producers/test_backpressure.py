@@ -12,7 +12,7 @@ CONNECTED, DISCONNECTED = (
 LONG_QUEUE = (100, 1 << 20)
 
 
-def test_a_long_queue_waits_only_while_the_broker_responds():
+def test_backpressure_applies_only_while_the_broker_responds():
     backpressure = Backpressure(120)
     backpressure.record_progress(0)
     assert backpressure.must_wait(*LONG_QUEUE, CONNECTED, now=1)
@@ -21,7 +21,7 @@ def test_a_long_queue_waits_only_while_the_broker_responds():
     assert not backpressure.must_wait(*LONG_QUEUE, CONNECTED, now=10)
 
 
-def test_a_long_throttle_delays_even_the_first_command_and_outlasts_a_reconnection():
+def test_a_long_throttle_delays_the_first_command_and_survives_a_reconnection():
     backpressure = Backpressure(120)
     assert backpressure.must_wait(0, 0, CONNECTED._replace(throttle_seconds=60), now=0)
     assert backpressure.must_wait(*LONG_QUEUE, DISCONNECTED, now=30)

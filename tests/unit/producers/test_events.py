@@ -1,4 +1,4 @@
-"""A typed event gives the same command as its dict, and both take the times that a Python program has."""
+"""A typed event produces the same command as its dict, and both accept Python's time types."""
 
 import json
 from datetime import date, datetime
@@ -26,7 +26,7 @@ EVENTS = [(MemoryEvent, "memories.add.v1", MEMORY | {"created": NOON}), (TurnEve
 
 
 def prepare(*arguments, **options):
-    """Return what `publish` hands to its transport."""
+    """Return the command that `publish` passes to its transport."""
     transport = FakeTransport()
     Publisher(transport).publish(*arguments, **options)
     return transport.commands[0]
@@ -75,17 +75,17 @@ def test_every_time_field_accepts_every_time_format(time):
     assert set(map(datetime.fromisoformat, texts)) == {NOON}
 
 
-def test_a_memory_expires_at_the_end_of_a_date():
+def test_an_expiry_date_means_the_end_of_that_day():
     assert MemoryEvent(**MEMORY, expires=date(2030, 1, 2)).expires == "2030-01-02T23:59:59.999999Z"
 
 
 @pytest.mark.parametrize("number", [SECONDS, SECONDS * 1_000, SECONDS * 10**9, True], ids=["s", "ms", "ns", "bool"])
-def test_a_number_in_another_unit_is_rejected_instead_of_being_stored_as_1970(number):
+def test_a_timestamp_in_the_wrong_unit_is_rejected_instead_of_stored_as_1970(number):
     with pytest.raises(Invalid, match="created"):
         prepare("memories.add.v1", MEMORY | {"created": number})
 
 
-def test_a_number_in_the_metadata_is_never_taken_for_a_time():
+def test_a_number_in_the_metadata_is_never_parsed_as_a_time():
     metadata = {"created": SECONDS * 1_000_000}
 
     assert prepare(MemoryEvent(**MEMORY, metadata=metadata)).parts[0]["metadata"] == metadata
@@ -109,7 +109,7 @@ def test_guarantee_10_an_invalid_event_raises_invalid(arguments, message):
 NAMES = [UUID(int=7), 0, np.int64(8), IntEnum("Number", {"NINE": 9}).NINE, Enum("Team", {"A": "a"}, type=str).A]
 
 
-def test_events_store_names_and_values_as_memory_does():
+def test_events_convert_names_and_values_like_the_memory_client():
     traced_message = {"type": "ai", "content": "Hi", "additional_kwargs": {}, "id": "run-1"}
     values = {"at": NOON, "local": NOON.replace(tzinfo=None), 7: (NOON.date(), {NAMES[-1]: NAMES[0]})}
     own = MappingProxyType(values | {"trace": traced_message})
@@ -139,13 +139,13 @@ def test_an_idempotency_key_is_sent_as_text(key, text):
 
 
 @pytest.mark.parametrize("wrong", [True, 1.5, b"k", ["k"]])
-def test_a_value_that_memory_rejects_is_also_rejected_as_a_name_or_key(wrong):
+def test_names_and_keys_are_validated_like_in_the_memory_client(wrong):
     with pytest.raises(Invalid, match="key: must be"):
         prepare(MemoryEvent(**MEMORY), key=wrong)
     with pytest.raises(Invalid, match="user"):
         prepare("memories.add.v1", MEMORY | {"user": wrong})
 
 
-def test_none_selects_the_default():
+def test_passing_none_selects_the_default_value():
     fields = {"user": "ann", "session": "shop", "type": "handoff"}
     assert SessionEvent(**fields, agent=None, body=None) == SessionEvent(**fields)

@@ -49,7 +49,7 @@ def test_a_connection_error_is_reported_and_the_log_handler_is_removed() -> None
 
 
 def test_failed_connections_leak_no_threads_or_files(caplog: pytest.LogCaptureFixture) -> None:
-    """The first attempt is the baseline, because it may load libraries that stay."""
+    """The first attempt is the baseline, because it may load libraries that stay loaded."""
     caplog.set_level(logging.CRITICAL, "kafka")  # Captured log records would keep the clients alive.
     with socket.socket() as closed_port:
         closed_port.bind(("127.0.0.1", 0))  # reserves the port, without listening
@@ -60,7 +60,7 @@ def test_failed_connections_leak_no_threads_or_files(caplog: pytest.LogCaptureFi
                 Publisher(server, tenant="acme", actor="agent/bot", bootstrap_timeout_ms=200)
             gc.collect()
             resources.append((set(threading.enumerate()), len(list(Path("/dev/fd").iterdir()))))
-    # Threads and files of earlier tests may end meanwhile.
+    # Threads and files left by earlier tests may be released during this test.
     (first_threads, first_files), _, (last_threads, last_files) = resources
     assert last_threads <= first_threads
     assert last_files <= first_files

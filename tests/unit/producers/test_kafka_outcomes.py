@@ -1,6 +1,6 @@
-"""A publisher finds its outcomes among those of all others, cheaply, and whatever happens to the topic.
+"""A publisher finds its own outcomes efficiently among other publishers', even if the topic fails.
 
-The consumer is a fake, which counts the records that it returns, and fails where a real broker cannot be made to.
+The fake consumer counts the records that it returns, and simulates failures that a real broker cannot.
 """
 
 import time
@@ -23,7 +23,7 @@ HOUR_MS = 3_600_000
 
 
 class FakeConsumer:
-    """Reads a topic of two partitions, whose clock advances by a millisecond with each record."""
+    """A consumer for a two-partition topic whose clock advances by a millisecond per record."""
 
     def __init__(self):
         self.records = ([], [])
@@ -76,7 +76,7 @@ class FakeConsumer:
                 self._offsets[partition] += len(page)
                 self.records_read += len(page)
                 return {partition: page}
-        time.sleep(timeout_ms / 1_000)  # as a real poll without records does
+        time.sleep(timeout_ms / 1_000)  # a real poll blocks when there are no records
         return {}
 
 
@@ -90,7 +90,7 @@ class Agent:
         assert self.outcomes.partitions_of("memory.commands") == 2
 
     def publish(self, *, partition=0, skew_ms=0, decided=True):
-        """Return a command's receipt. Its broker's clock is `skew_ms` ahead of that of the outcomes."""
+        """Publish a command and return its receipt. The command broker's clock is `skew_ms` ahead of the outcome's."""
         self._sent += 1
         self._topic.now_ms += 1
         placed = Placed(f"command-{self._sent}", "memory.commands", partition, self._sent, slot=partition)
@@ -104,7 +104,7 @@ class Agent:
         return receipt
 
     def receive(self, *receipts):
-        """Wait for outcomes, which must come. Return the number of records that were read for them."""
+        """Wait for the outcomes, and return the number of records read to find them."""
         before = self._topic.records_read
         self.outcomes.listen(receipts, time.monotonic() + 30)
         assert [receipt.outcome().command for receipt in receipts] == [receipt.id for receipt in receipts]
@@ -118,7 +118,7 @@ def topic(monkeypatch):
     return consumer
 
 
-def test_other_publishers_records_since_the_last_outcome_are_not_read(topic):
+def test_waiting_for_an_outcome_skips_other_publishers_earlier_records(topic):
     agent = Agent(topic)
     agent.receive(agent.publish())
     for partition in (0, 1):
@@ -127,7 +127,7 @@ def test_other_publishers_records_since_the_last_outcome_are_not_read(topic):
     assert agent.receive(agent.publish()) == 1
 
 
-def test_an_old_receipt_does_not_slow_a_new_one_and_is_still_answered(topic):
+def test_an_old_receipt_still_resolves_and_does_not_slow_down_a_new_one(topic):
     agent = Agent(topic)
     old = agent.publish()
     topic.append_others(MANY)
@@ -136,7 +136,7 @@ def test_an_old_receipt_does_not_slow_a_new_one_and_is_still_answered(topic):
     assert agent.receive(old) == PAGE
 
 
-def test_one_call_skips_the_records_between_its_receipts(topic):
+def test_waiting_for_several_receipts_skips_the_records_between_them(topic):
     agent = Agent(topic)
     old = agent.publish()
     topic.append_others(MANY)
@@ -177,7 +177,7 @@ def test_a_stalled_partition_delays_no_other_caller_and_closing_ends_its_wait(to
 
 @pytest.mark.parametrize("error", [OffsetOutOfRangeError(), LogTruncationError({})])
 def test_an_outcome_is_found_after_the_topic_has_lost_its_records(topic, error):
-    """Its offset is then lower than the end that the publisher saw when it was opened."""
+    """The outcome's offset is lower than the end offset that the publisher saw at startup."""
     topic.append_others(PAGE)
     agent = Agent(topic)
     topic.records[0].clear()

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.unit
 
 HOUR = 3_600 * SECOND
 RENEWAL_DUE = NOON + 13 * HOUR
-"""More than half of the first grant's day has passed."""
+"""A time more than halfway through the first grant's lifetime."""
 RULES = Rules(signers=("acme",), authorities=(AUTHORITY.public,))
 
 
@@ -36,7 +36,7 @@ def make_key_file(**fields: Any) -> dict[str, Any]:
 
 @dataclass
 class GrantServer:
-    """Issues grants that last a day, by a fake clock. A request hangs while `gate` is cleared."""
+    """A server that issues one-day grants using a fake clock. Requests hang while `gate` is cleared."""
 
     now: int = NOON
     is_down: bool = False
@@ -57,7 +57,7 @@ class GrantServer:
         return granted(ends=self.now + DAY)
 
     def signer(self, **fields: Any) -> Signer:
-        """Return a signer that renews here."""
+        """Return a signer that renews its grant with this server."""
         return Signer(KeyFile(make_key_file(**fields)), renew=self.renew, clock=lambda: self.now)
 
 
@@ -69,7 +69,6 @@ def find_flaw(signer: Signer, at: int) -> str:
 
 
 def wait_for_renewal() -> None:
-    """Wait until no renewal is running."""
     for thread in threading.enumerate():
         if thread.name == RENEWING:
             thread.join()
@@ -87,7 +86,7 @@ def test_the_grant_is_renewed_for_as_long_as_a_publisher_lives() -> None:
 
 
 def test_during_an_outage_signing_works_until_the_grant_expires() -> None:
-    """Renewal is retried once a minute. After the expiry, the error has its time and the cause."""
+    """Renewal is retried once a minute. After expiry, the error includes the expiry time and the cause."""
     server = GrantServer(is_down=True)
     signer = server.signer()
     server.now = RENEWAL_DUE

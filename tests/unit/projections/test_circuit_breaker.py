@@ -18,7 +18,7 @@ TIMEOUT = 2.0
 
 
 class Server(contextlib.AsyncExitStack):
-    """Gives each request the same reply while it is awake, and keeps the requests."""
+    """A server that records requests and sends a fixed reply while it is awake."""
 
     def __init__(self, reply):
         super().__init__()
@@ -44,7 +44,7 @@ class Server(contextlib.AsyncExitStack):
 
 
 async def check_outage(server, call):
-    """`call` sends a request with the word `wanted`."""
+    """Check that calls fail fast while the server hangs and resume afterwards. `call` must send the word `wanted`."""
     await call()
     server.awake.clear()
     for _ in range(5):
@@ -64,7 +64,7 @@ async def check_outage(server, call):
 
 
 @story
-async def test_a_hanging_redis_gets_only_one_request():
+async def test_the_circuit_breaker_sends_only_one_request_to_a_hanging_redis():
     async with Server(lambda request: b"+OK\r\n" * request.count(b"*")) as server:
         transport = RedisTransport(connect(f"redis://{server.address}"), TIMEOUT)
         server.push_async_callback(transport.close)
@@ -72,7 +72,7 @@ async def test_a_hanging_redis_gets_only_one_request():
 
 
 @story
-async def test_a_hanging_qdrant_gets_only_one_request():
+async def test_the_circuit_breaker_sends_only_one_request_to_a_hanging_qdrant():
     body = b'{"result": {"exists": true}}'
     reply = b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body)
     async with Server(lambda _: reply) as server:
@@ -91,8 +91,8 @@ async def test_a_hanging_qdrant_gets_only_one_request():
 
 
 @story
-async def test_the_calls_of_a_search_share_one_time_limit_and_overlapping_ones_count_once(monkeypatch):
-    """Each call is answered in time. Other searches go on, because the server does not hang."""
+async def test_a_searchs_calls_share_one_time_limit_and_overlapping_calls_count_once(monkeypatch):
+    """No single call times out, so the server is not treated as hanging and other searches continue."""
     now = 0.0
     monkeypatch.setattr("mnemolog.projections.circuit_breaker.monotonic", lambda: now)
     guard = QdrantGuard(asyncio.Event().wait, 50)
@@ -104,7 +104,7 @@ async def test_the_calls_of_a_search_share_one_time_limit_and_overlapping_ones_c
 
     with share_wait_budget():
         await asyncio.gather(*(guard(20, answer_at) for _ in range(9)))
-        now = 1_000.0  # Time between calls is not spent on the server.
+        now = 1_000.0  # Idle time between calls does not count.
         await guard(1_020, answer_at)
         await guard(1_040, answer_at)
         with pytest.raises(Unavailable, match="in time"):
@@ -113,7 +113,7 @@ async def test_the_calls_of_a_search_share_one_time_limit_and_overlapping_ones_c
 
 
 @story
-async def test_waiting_for_a_free_connection_to_a_hanging_redis_costs_no_second_timeout():
+async def test_waiting_for_a_connection_to_a_hanging_redis_adds_no_second_timeout():
     """The only connection becomes free when the first request times out, and the second would then connect anew."""
     async with Server(lambda request: b"+OK\r\n" * request.count(b"*")) as server:
         transport = RedisTransport(connect(f"redis://{server.address}", connections=1, timeout=TIMEOUT), TIMEOUT)

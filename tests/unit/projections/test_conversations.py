@@ -27,7 +27,6 @@ def talks_of(messages):
 
 
 def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[ConversationSpan]:
-    """Return all conversations, page by page."""
 
     async def whole() -> list[ConversationSpan]:
         found: list[ConversationSpan] = []
@@ -77,7 +76,7 @@ def test_listing_conversations_does_not_read_all_their_messages(monkeypatch: pyt
 
     async def counted(*asked: Any, **options: Any) -> Sequence[Any]:
         found = await page(*asked, **options)
-        read.append(len(found) if "limit" in options else 0)  # this store counts by reading
+        read.append(len(found) if "limit" in options else 0)  # this store implements counts as reads
         return found
 
     monkeypatch.setattr(line.store, "page", counted)

@@ -1,4 +1,4 @@
-"""Queries read about as many rows as they return, and the right ones."""
+"""Queries return the right rows and read about as many rows as they return."""
 
 import asyncio
 import random
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 class CountingStore:
-    """Counts the rows that pages return, and refuses the partitions in `lost`."""
+    """A store that counts returned rows and fails for the partitions in `lost`."""
 
     def __init__(self, line):
         line.project()
@@ -36,7 +36,7 @@ class CountingStore:
 
 
 @pytest.mark.parametrize("partitions", [1, 4])
-def test_lists_during_an_erasure_read_a_page(partitions):
+def test_listing_during_an_erasure_reads_a_bounded_number_of_rows(partitions):
     line = Pipeline(partitions)
     line.say(
         sample_commands.add_messages("kept", agent="other"),
@@ -60,7 +60,7 @@ def test_lists_during_an_erasure_read_a_page(partitions):
     assert store.read < 120, "the hidden rows at most, never all of the others"
 
 
-def test_a_tenants_list_skips_what_an_erasure_hides_unread():
+def test_a_tenant_listing_skips_rows_pending_erasure_without_reading_them():
     line = Pipeline(1)
     for n in range(60):
         line.now += 1_000
@@ -75,7 +75,7 @@ def test_a_tenants_list_skips_what_an_erasure_hides_unread():
     assert store.read < 30
 
 
-def test_a_key_is_found_without_its_agent_or_person():
+def test_a_memory_is_found_by_key_without_an_agent_or_user_filter():
     line = Pipeline(2)
     line.say(*(sample_commands.put_memory("common", invoker=f"u{n}") for n in range(90)))
     line.say(*(sample_commands.put_memory(f"k{n}", agent=agent) for n in range(20) for agent in "ab"))
@@ -105,7 +105,7 @@ def test_people_are_paged_by_name_and_prefix_without_reading_rows():
     assert store.read == 0
 
 
-def test_a_credential_needs_only_its_own_partition():
+def test_a_credential_lookup_needs_only_its_own_partition():
     line, token, home = Pipeline(64), sample_commands.create_token(), slot_of("acme") % 64
     line.say(token, sample_commands.create_client("sb"))
     store = CountingStore(line)

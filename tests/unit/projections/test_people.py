@@ -23,7 +23,7 @@ pytestmark = pytest.mark.unit
 
 
 async def _erased(deployment: Deployment) -> None:
-    """Finish the erasures under way."""
+    """Finish all pending erasures."""
     for where, (sequencing, projector) in deployment.workers.items():
         while records := proposals(sequencing.state, secrets.token_bytes):
             await deployment.log.append(where, records)
@@ -32,7 +32,9 @@ async def _erased(deployment: Deployment) -> None:
                 pass
 
 
-def test_guarantee_7_a_person_is_not_listed_if_the_erasure_ends_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_7_a_user_whose_erasure_finishes_during_the_query_is_not_listed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
 
     async def main() -> list[str]:
         deployment = Deployment(1, ties=False)

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.unit
 
 
 class Watched(MemoryStore):
-    """A store that remembers where batches ended."""
+    """A store that records where each batch ended."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -80,7 +80,7 @@ def rebuilt(pipeline: Pipeline) -> object:
     return views(store)
 
 
-def test_a_full_read_drops_its_last_command_if_that_may_be_incomplete() -> None:
+def test_a_full_batch_drops_a_trailing_command_that_may_be_incomplete() -> None:
     one, two = [fact(0, n, 3) for n in range(3)], [fact(1, n, 2) for n in range(2)]
     records = [*one, *two]
     assert [len(drop_partial_command(records[:limit], limit)) for limit in range(3, 6)] == [3, 3, 5]
@@ -101,7 +101,7 @@ def test_a_null_record_marks_the_end_of_a_command() -> None:
 
 
 def test_a_command_that_fills_the_whole_read_is_still_applied() -> None:
-    """Otherwise the projector would wait forever."""
+    """Dropping the only command in a batch would stall the projector forever."""
     assert len(drop_partial_command([fact(0, n, 9) for n in range(3)], 3)) == 3
 
 
@@ -149,7 +149,7 @@ def test_guarantee_5_control_records_advance_the_position() -> None:
     assert asyncio.run(pipeline.store.checkpoint(0)) == pipeline.projectors[0].checkpoint
 
 
-def test_null_records_change_nothing_but_the_offset() -> None:
+def test_null_records_only_advance_the_offset() -> None:
     """The `Erased` fact alone removes data from the views."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory())
@@ -175,7 +175,7 @@ def test_guarantee_6_an_unknown_fact_stops_the_projector() -> None:
 
 @pytest.mark.parametrize("new", [0, 1])
 @pytest.mark.parametrize("kept", [0, 2])
-def test_guarantee_6_a_store_that_was_lost_or_restored_is_filled_again(kept: int, new: int) -> None:
+def test_guarantee_6_a_lost_or_restored_store_is_refilled(kept: int, new: int) -> None:
     """The projector restarts from the store's own checkpoint, even if no new facts arrive."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"), add_memory("two"))
@@ -194,7 +194,7 @@ def test_guarantee_6_a_store_that_was_lost_or_restored_is_filled_again(kept: int
 
 @pytest.mark.parametrize("new", [0, 1, 5])
 @pytest.mark.parametrize("restarted", [False, True])
-def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_rebuilt(new: int, *, restarted: bool) -> None:
+def test_guarantee_6_views_are_rebuilt_if_the_log_has_lost_facts(new: int, *, restarted: bool) -> None:
     """The log may still end below the checkpoint, or have grown past it with different facts.
 
     A running projector notices before the log grows, but a new one may start later.

@@ -1,4 +1,4 @@
-"""The client of a Qdrant server."""
+"""Tests for the Qdrant server client."""
 
 import asyncio
 import gc

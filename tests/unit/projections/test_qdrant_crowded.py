@@ -1,4 +1,4 @@
-"""Whether an owner is too large for an exact search, counted in a way that Qdrant estimates correctly."""
+"""The check for owners that are too large for an exact search uses a filter that Qdrant estimates correctly."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from mnemolog.projections.qdrant_index.index import QdrantVectors
 pytestmark = pytest.mark.unit
 
 
-def test_the_crowding_count_filters_by_owner_without_the_tenant() -> None:
-    """The server multiplies both filters' shares, so a tenant with a tenth of the index turns 900,000 into 90,000."""
+def test_the_owner_size_estimate_omits_the_tenant_filter() -> None:
+    """Qdrant multiplies the filters' selectivities, so a tenant with 10% of the index turns 900,000 into 90,000."""
     client: Any = AsyncMock()
     client.count.return_value = SimpleNamespace(count=900_000)
     collection: Any = SimpleNamespace(name="m")

@@ -22,7 +22,6 @@ AGENTS, INVOKERS, GROUPS = ("bot", "cat"), ("ann", "bob", "cyd", "dan"), ("g1", 
 
 
 async def filled(partitions: int, *, ties: bool = False) -> Deployment:
-    """Return a deployment with plenty of data."""
     dice = random.Random(5)
     here = Deployment(partitions, ties=ties)
     for n in range(120):
@@ -59,7 +58,7 @@ async def filled(partitions: int, *, ties: bool = False) -> Deployment:
 
 @pytest.fixture(scope="module")
 def both() -> tuple[Deployment, Deployment]:
-    """Return the same story in one partition and in four."""
+    """Return two deployments with the same data, with one and four partitions."""
     one, four = asyncio.run(filled(1)), asyncio.run(filled(4))
     assert len(four.workers) == 4
     return one, four
@@ -77,7 +76,7 @@ FILTERS = [
 
 
 async def asked(here: Deployment, what: str, wanted: Filter) -> list[Any]:
-    """Return a list, after checking it against its pages and its count."""
+    """Run a list query, check it against its pages and count, and return the rows."""
     listed, count = getattr(here.queries, what), getattr(here.queries, f"count_{what}")
     whole = [dict(row) for row in await listed("acme", wanted, 0, None)]
     pages = [dict(row) for skip in range(0, len(whole) + 7, 7) for row in await listed("acme", wanted, skip, 7)]
@@ -231,7 +230,7 @@ def test_credentials_and_policies_are_found_in_any_partition(both: tuple[Deploym
         asyncio.run(asked(here))
 
 
-def test_has_reached_uses_each_partitions_checkpoint(both: tuple[Deployment, Deployment]) -> None:
+def test_position_checks_use_each_partitions_own_checkpoint(both: tuple[Deployment, Deployment]) -> None:
 
     async def asked(here: Deployment) -> None:
         for where, (sequencing, _) in here.workers.items():

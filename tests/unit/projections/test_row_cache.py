@@ -46,7 +46,7 @@ class Opened:
         assert asyncio.run(self.store.apply(0, self.at - 1, ops, checkpoint)) == "applied"
 
     def page(self) -> Sequence[object]:
-        """Ask for the token, as authentication does."""
+        """Look up the token as authentication does."""
         return asyncio.run(self.store.page(0, INDEX, limit=1))
 
 
@@ -58,7 +58,7 @@ def opened(tmp_path: Path) -> Any:
 
 
 def test_a_revoked_credential_is_gone_from_the_cache_by_the_next_request(opened: Opened) -> None:
-    """It is read from the table once, even during other writes, and again only after it changes."""
+    """The credential is read from the table once, even during other writes, and again only after it changes."""
     assert opened.page() == [(1, KEY, {"id": "t-1"})]
     before = opened.reads
     opened.apply(Put("acme/memory/m", {"text": "something else"}))
@@ -73,7 +73,7 @@ def test_a_revoked_credential_is_gone_from_the_cache_by_the_next_request(opened:
 def test_a_credential_that_is_revoked_while_it_is_read_is_not_cached(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The current request may still pass, but the next one does not."""
+    """The request in flight may still succeed, but the next one must not."""
     read = opened.store._read_page
 
     async def interrupted(*asked: Any) -> Any:

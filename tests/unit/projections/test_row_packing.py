@@ -1,4 +1,4 @@
-"""Redis filters rows by their bytes, so a faster encoder must write the same ones."""
+"""Redis filters rows by their bytes, so the fast encoder must produce identical output."""
 
 import json
 

@@ -1,11 +1,11 @@
-"""Work that the searches of one context share."""
+"""Tests for sharing computed results between the searches of one context."""
 
 from contextvars import copy_context
 
 from mnemolog.projections.shared_work import compute_once, share_work
 
 
-def test_a_result_is_shared_by_its_key_until_the_searches_end():
+def test_a_computed_result_is_cached_by_key_until_the_searches_end():
     with share_work():
         first = compute_once("a", object)
         background = copy_context()

@@ -70,7 +70,6 @@ class Scene:
         return not any(asyncio.run(read()))
 
     def refused(self) -> None:
-        """Assert that every write to the session is rejected."""
         for command in (
             append_events(self.space, self.session, event("three")),
             update_events(self.space, self.session, change(0, "else")),
@@ -118,7 +117,7 @@ def test_restored_older_views_hide_the_session_once_they_catch_up(scene: Scene) 
 
 
 def test_a_stale_projector_does_not_bring_the_session_back(scene: Scene) -> None:
-    """It applies the earlier facts again, and the store reports that it already has them."""
+    """The stale projector reapplies earlier facts, which the store ignores as already applied."""
     scene.line.project()
     asyncio.run(scene.zombie.step())
     assert scene.list_hidden(scene.line.store)
@@ -126,7 +125,7 @@ def test_a_stale_projector_does_not_bring_the_session_back(scene: Scene) -> None
 
 @pytest.mark.parametrize("state", ["none", "of the beginning", "of before"])
 def test_a_restarted_sequencer_still_rejects_writes_to_the_session(scene: Scene, state: str) -> None:
-    """Whatever snapshot it starts from, it first replays to the end of the log."""
+    """The sequencer replays to the end of the log first, whichever snapshot it starts from."""
     found = {"none": MemorySnapshot(KEY), "of the beginning": scene.snapshot, "of before": scene.saved}[state]
     sequencing = SequencerLoop(scene.line.log, lambda: found, Rules())
     asyncio.run(sequencing.start())
@@ -152,7 +151,7 @@ def test_a_retried_write_returns_its_original_result_and_restores_nothing(scene:
     assert scene.list_hidden(line.store)
 
 
-def test_the_sessions_key_is_free_for_a_new_session(scene: Scene) -> None:
+def test_a_soft_deleted_sessions_key_can_be_reused(scene: Scene) -> None:
     new = scene.line.say(create_session(scene.space, deduplication_key="k"))
     scene.line.project()
     assert new != scene.session

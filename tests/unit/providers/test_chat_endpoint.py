@@ -1,4 +1,4 @@
-"""Extraction works with endpoints that behave as real ones are reported to."""
+"""Extraction copes with the reported quirks of real model endpoints."""
 
 import asyncio
 import json
@@ -58,7 +58,7 @@ def refuse(model, when, error, status=400, **headers):
         (lambda body: body.get("stream") is not False, "a stream of events"),
     ],
 )
-def test_a_refused_option_is_not_sent_again(model, read, when, error):
+def test_an_option_that_the_endpoint_rejects_is_not_sent_again(model, read, when, error):
     refuse(model, when, error)
     assert read() == ["Noted: I like tea."]
     model.asked.clear()
@@ -94,7 +94,7 @@ def test_a_bare_list_is_accepted_if_the_answer_has_no_object(model, read, answer
     assert (read(), len(model.asked)) == (notes, 1)
 
 
-def test_a_piece_is_halved_until_it_fits(model, read):
+def test_an_input_is_halved_until_it_fits_the_context_window(model, read):
     refuse(model, lambda body: len(body["messages"][-1]["content"]) > 1_500, {"type": "exceed_context_size_error"})
     assert read("I like tea. " + "So. " * 1_400 + "I like rum.") == ["Noted: I like tea.", "Noted: I like rum."]
     refuse(model.reset(), bool, {"code": "context_length_exceeded"})
@@ -103,7 +103,7 @@ def test_a_piece_is_halved_until_it_fits(model, read):
     assert len(model.asked) < 8
 
 
-def test_a_short_retry_after_is_obeyed_here_and_a_long_one_is_passed_to_the_caller(model, read):
+def test_a_short_retry_after_is_awaited_and_a_long_one_is_passed_to_the_caller(model, read):
     refuse(model, lambda _: len(model.asked) < 3, {}, 429, **{"retry-after": "Thu, 01 Jan 2026 00:00:00 GMT"})
     assert read()
     refuse(model.reset(), bool, {}, 429, **{"retry-after": "600"})
@@ -113,7 +113,7 @@ def test_a_short_retry_after_is_obeyed_here_and_a_long_one_is_passed_to_the_call
 
 
 @pytest.mark.parametrize("message", ["unknown model", "flagged: I have a rare disease", "wrong key sk-secret"])
-def test_an_error_gives_the_reason_without_the_text_or_the_key(model, read, message):
+def test_an_error_includes_the_reason_but_not_the_text_or_the_api_key(model, read, message):
     refuse(model, bool, {"code": "denied", "param": "model", "message": message}, 403)
     with pytest.raises(ModelUnavailable, match="403, code: denied, param: model") as error:
         read("I have a rare disease.")
@@ -192,7 +192,7 @@ def test_the_token_limit_for_reasoning_fits_the_context_window(model, read, comp
     assert (read(), len(model.asked)) == (["Likes tea."], 1)
 
 
-def test_a_limit_that_has_not_worked_is_not_remembered(model, read):
+def test_a_raised_token_limit_is_discarded_if_it_did_not_help(model, read):
     model.says = lambda request: models.said(request, None, "length")
     with pytest.raises(InvalidAnswer):
         read()
@@ -247,12 +247,12 @@ def test_an_outage_that_ends_before_the_probe_is_not_blamed_on_the_text(model, r
         ("我对花生过敏。", "用户吃了花生会不舒服。", ["用户住在北京。"]),
     ],
 )
-def test_only_what_the_person_said_is_kept(model, read, text, kept, dropped):
+def test_only_sentences_supported_by_the_users_words_are_kept(model, read, text, kept, dropped):
     model.says = [(sentence, []) for sentence in (*dropped, kept, kept * 100)]
     assert read(text, "You own a yacht.") == [kept]
 
 
-def test_splitting_keeps_every_character_within_the_size():
+def test_splitting_preserves_all_characters_and_respects_the_size_limit():
     dice = random.Random(0)
     for alphabet in ("ab. \n", '"\\\0', "中。🙂", "0123", "a中 7"):
         text = "".join(dice.choices(alphabet, k=9_000))

@@ -59,14 +59,14 @@ def test_a_proxy_is_used_if_allowed(post, monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["PIN 4711", "I have\na rare  disease, sadly"])
-def test_the_reason_never_quotes_even_a_short_text(post, text):
+def test_an_endpoint_error_never_quotes_the_input_text(post, text):
     with served(answer_with({"error": {"code": "flagged", "message": f"not allowed: {text}"}}, 403)) as url:
         endpoint, reply = post(url)
     assert endpoint.explain(reply, [text]) == "it returned status 403, code: flagged"
 
 
 class MoodyEndpoint:
-    """Embeds and chats, has outages of every kind at random, and never accepts the word "forbidden"."""
+    """An embeddings and chat endpoint with random outages, which always rejects the word "forbidden"."""
 
     TROUBLES = (
         (429, {"error": {"message": "slow down"}}),
@@ -80,7 +80,7 @@ class MoodyEndpoint:
     )
 
     def __init__(self, seed):
-        """Each route begins with an outage."""
+        """Start each route with an outage."""
         self.paid = Counter()
         self._dice = {route: random.Random(f"{seed} {route}") for route in ("embeddings", "completions")}
         self._outages = {route: [dice.choice(self.TROUBLES)] * 2 for route, dice in self._dice.items()}
@@ -118,7 +118,7 @@ class MoodyEndpoint:
 
 
 def search_all(memory, user):
-    """Return all that has a vector, unless the index or the endpoint is not ready."""
+    """Return all indexed memories, or None if the index or the endpoint is not ready."""
     try:
         hits = memory.search("good", user=user, mode="meaning", limit=50, threshold=0)
     except Unavailable:

@@ -1,4 +1,4 @@
-"""A model that is not built in is calibrated once, and then recalls like one that is."""
+"""A custom model is calibrated once, after which recall works as for a built-in model."""
 
 import asyncio
 from contextlib import ExitStack
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.unit
 
 
 class Endpoint(HashingEmbedder):
-    """Counts its texts, can be unavailable, and can serve another model under the same name."""
+    """An endpoint that counts texts, can simulate outages, and can serve a different model under the same name."""
 
     model = "api:any"
     count, sign, is_away = 0, 1, False
@@ -38,7 +38,7 @@ class Endpoint(HashingEmbedder):
 
 @pytest.fixture(scope="module")
 def narrow_model(exported_models, tmp_path_factory):
-    """Return a model with real meanings and no token vectors, whose cosines are all above 0.7, as E5's are."""
+    """Return a semantic model without token vectors, whose similarities are all above 0.7, like E5."""
     real = load_embedder(Settings(data=tmp_path_factory.mktemp("data"), models=exported_models))
     embed_one = cache(lambda text: np.append(real.embed([text])[0], 3**0.5) / 2)
 
@@ -52,21 +52,21 @@ def narrow_model(exported_models, tmp_path_factory):
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_the_shipped_calibrations_were_made_from_the_current_examples(model):
+def test_the_shipped_calibrations_match_the_current_examples(model):
     assert read_calibration(locate_shipped(model)), "run `python -m tools.calibrations`"
 
 
-def test_the_shipped_wording_was_made_from_the_current_examples():
+def test_the_shipped_wording_classifier_matches_the_current_examples():
     assert load_wording() == fit_wording(), "run `python -m tools.calibrations`"
 
 
-def test_other_sentences_do_not_dilute_the_wording_of_a_secret():
+def test_surrounding_sentences_do_not_lower_the_score_of_a_secret():
     secret, fact = "I log in with jazz.", "I grew up with jazz."
     assert score_wording(f"{fact} {secret} {fact}") == score_wording(secret) > score_wording("") > score_wording(fact)
 
 
 @pytest.mark.parametrize("kind", ["attached", "local", "server"])
-def test_another_model_finds_statements_and_the_newest_entry_of_a_log(narrow_model, kind, tmp_path, monkeypatch):
+def test_a_custom_model_recalls_statements_and_the_newest_log_entry(narrow_model, kind, tmp_path, monkeypatch):
     monkeypatch.setattr(message_histories, "Model", narrow_model)
     entries = [f"Weekly check-in: my weight is {60 + n} kg and I ran {n % 7} km." for n in range(30)]
     with asyncio.Runner() as runner, ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""A condition is applied before rows are read: a search reads as many among few texts as among many."""
+"""Conditions are applied before rows are read, so the rows read do not grow with the number of texts."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -24,7 +24,7 @@ SHOP = canonical_json.text({"project": "shop"})
 
 
 class CountedHistory(History):
-    """Has memories, too, and counts the rows that the store hands out."""
+    """A history that also holds memories and counts the rows read from the store."""
 
     def __init__(self, run, kind):
         super().__init__(run, kind)
@@ -61,7 +61,6 @@ class CountedHistory(History):
         )
 
     def recall(self, text, **options):
-        """Return the memories and messages for a prompt."""
         question = MessageQuestion(text, for_prompt=True, now=NOW, **options)
         memories, messages = self.run(self.search.find_both(ANN, question))
         return [hit.memory for hit in memories.hits] + [hit.message for hit in messages.hits]
@@ -134,8 +133,8 @@ def ask_after_a_large_edit(history, size):
     return ask_after_a_large_undo(history, size, mark_abandonment("an edit of the first question"))
 
 
-def test_a_search_reads_only_the_copies_of_a_message_that_it_counts(make_history):
-    """A line counts up to 500 copies, and only a copy's row tells whether it may be counted."""
+def test_a_search_reads_only_as_many_duplicates_as_it_counts(make_history):
+    """At most 500 duplicates are counted, and each one's row must be read to check that it qualifies."""
     history = make_history()
     for _ in range(SIZES[-1]):
         history.say("send the invoice")
@@ -159,7 +158,7 @@ def test_a_search_reads_only_the_copies_of_a_message_that_it_counts(make_history
         ask_after_a_large_edit,
     ],
 )
-def test_a_search_reads_no_more_rows_when_its_condition_excludes_more(make_history, prepare):
+def test_a_more_selective_condition_does_not_increase_the_rows_read(make_history, prepare):
     row_counts = []
     for size in SIZES:
         history = make_history()
@@ -188,7 +187,7 @@ def test_an_older_copy_replaces_one_that_has_expired_or_is_outside_the_period(ma
     assert [row["id"] for row in history.recall("kite")] == [today]
 
 
-def test_a_condition_on_a_long_value_is_decided_by_the_row(make_history):
+def test_a_condition_on_a_long_metadata_value_falls_back_to_reading_the_row(make_history):
     history = make_history()
     history.say("first invoice", metadata=canonical_json.text({"call": {"name": "pay", "text": "x" * 1_000}}))
     history.say("second invoice", metadata=canonical_json.text({"call": {"name": "void", "text": "x" * 1_000}}))
@@ -219,7 +218,7 @@ def test_messages_restored_by_undoing_their_edit_are_found_again(make_history, r
     assert found[-1] == [f"invoice {returning}"]
 
 
-def test_reinstated_messages_are_found_at_once_also_if_the_reversal_comes_in_steps(make_history):
+def test_reinstated_messages_are_found_immediately_even_after_a_stepwise_reversal(make_history):
     history = make_history()
     row_keys = [history.say(f"invoice {number}") for number in range(100)]
     history.set_withdrawn(row_keys, "undo")

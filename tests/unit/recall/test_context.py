@@ -43,7 +43,7 @@ def number_texts(count, word):
     return [f"{word} of the day, number {n}" for n in range(count)]
 
 
-def test_no_text_exceeds_the_budget_or_breaks_out_of_its_line():
+def test_no_text_can_exceed_the_budget_or_break_out_of_its_line():
     draw, lines = random.Random(0), 0
     for budget in [*range(30, 120), 250, 1_000, 10_000]:
         texts = ["".join(draw.choices(PIECES, k=draw.choice((1, 5, 60)))) for _ in range(9)]

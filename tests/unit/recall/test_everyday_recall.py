@@ -56,7 +56,7 @@ def recall(memory, query, **options):
 
 
 def recall_without_recent(memory, query):
-    """Return only matches and statements. In such a short history, recent messages would include every line."""
+    """Return only matches and statements. In a history this short, the recent messages would include everything."""
     request = get_context(query, now=NOW, recent_messages=False)
     return [item.text for item in memory.send(request).items]
 
@@ -78,7 +78,7 @@ def test_a_statement_is_recalled_for_a_request_that_does_not_mention_it(memory, 
     assert recall_without_recent(memory, turn) == [fact]
 
 
-def test_searches_and_look_ups_get_only_matches(memory):
+def test_unrelated_statements_are_omitted_from_strict_searches_and_lookups(memory):
     tell(memory, "I live in Porto.")
     assert recall(memory, RECIPE)
     for turn in ("Thanks!", "I enjoyed our talk", "How have you been lately?", "peace out", "goodbye, ai assistant"):
@@ -92,7 +92,7 @@ def test_searches_and_look_ups_get_only_matches(memory):
     assert not turn.look_up(turn.calls[0]).items
 
 
-def test_the_setting_switches_statements_off_for_all_programs_on_a_folder(tmp_path, monkeypatch):
+def test_disabling_statements_applies_to_all_programs_on_a_folder(tmp_path, monkeypatch):
     with Memory(tmp_path) as opened:
         memory = opened.for_user("ann")
         tell(memory, "I live in Porto.")
@@ -105,7 +105,7 @@ def test_the_setting_switches_statements_off_for_all_programs_on_a_folder(tmp_pa
         assert not recall(memory, "hi")
 
 
-def test_a_filtered_withdrawn_or_erased_statement_stays_out(memory):
+def test_filtered_withdrawn_and_erased_statements_are_not_recalled(memory):
     tell(memory, "I'm in therapy.", metadata={"private": True})
     withdrawn, erased, _ = tell(memory, "I live in Porto.", "I have two dogs.", DIET)
     assert len(recall(memory, RECIPE)) == 4
@@ -175,7 +175,7 @@ def test_a_secret_is_distinguished_from_a_fact_by_its_sentence_and_not_its_value
     assert recall(memory, RECIPE) == [fact]
 
 
-def test_wording_alone_does_not_hide_a_medication(memory):
+def test_a_medication_is_not_mistaken_for_a_secret(memory):
     said = (
         "54, desk job, starting weight 103.6 kg. I take warfarin for a heart valve. "
         "Cardiologist says moderate exercise is fine and frankly told me to get on with it"
@@ -194,14 +194,14 @@ def test_the_reply_to_an_identity_check_is_not_recalled_as_a_statement(memory, r
     assert recall(memory, RECIPE) == [DIET]
 
 
-def test_a_good_match_does_not_bring_in_a_secret_that_matches_by_chance(memory):
+def test_a_good_match_does_not_pull_in_a_secret_that_matches_by_chance(memory):
     tell(memory, "We are renovating our house this summer.", "our door code is 5521")
     query = "What do we need for renovating the house?"
     assert "our door code is 5521" in recall(memory, query, threshold=0.2)
     assert recall(memory, query) == ["We are renovating our house this summer."]
 
 
-def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(memory):
+def test_a_short_reply_is_recalled_with_its_question_unless_it_reveals_a_secret(memory):
     for question, reply in (("Where do you live?", "In Porto."), ("Tell me your password.", "I think it's tulip")):
         memory.conversation(str(hash(reply))).add_many(
             [{"role": "assistant", "text": question}, {"role": "user", "text": reply}]
@@ -210,7 +210,7 @@ def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(mem
     assert recall(memory, RECIPE) == ["Where do you live?", "In Porto."]
 
 
-def test_only_the_part_of_a_long_message_about_its_writer_is_recalled(memory):
+def test_only_the_personal_part_of_a_long_message_is_recalled(memory):
     notice = "The meeting has been moved to the large room, and all slides are due by noon on the day before. "
     tell(memory, f"{notice}I'm diabetic, by the way. {notice}")
     assert recall_without_recent(memory, "Suggest a dessert") == ["… I'm diabetic, by the way. …"]
@@ -235,11 +235,11 @@ def test_log_entries_are_not_recalled_as_statements(log):
 
 
 @pytest.mark.parametrize("question", ["What is my weight?", "What was my weight last week?", "How far did I run?"])
-def test_a_question_about_a_log_gets_its_newest_entry(log, question):
+def test_a_question_about_a_log_recalls_its_newest_entry(log, question):
     assert CHECK_INS[max(CHECK_INS)] in recall(log, question)
 
 
-def test_a_named_day_or_month_gets_its_entries(log):
+def test_a_question_about_a_day_or_month_recalls_its_log_entries(log):
     for time, text in list(CHECK_INS.items())[::3]:
         question = f"What was my weight on {time.day} {time:%B %Y}?"
         assert log.search_messages(question, now=NOW)[0].text == text
@@ -249,14 +249,14 @@ def test_a_named_day_or_month_gets_its_entries(log):
     assert in_march <= set(recall(log, "What was my weight in March?", budget=500))
 
 
-def test_a_named_day_gets_an_entry_that_only_its_date_finds_but_no_secret(memory):
+def test_a_question_about_a_day_recalls_its_entries_but_not_its_secrets(memory):
     store_chat(memory, "2026-06-01", ["Wordle in three"])
     store_chat(memory, "2026-06-02", ["Wordle in five", "my password is otter"])
     memory.wait_indexed()
     assert recall(memory, "How many attempts did I need on 2 June?", statements=False) == ["Wordle in five"]
 
 
-def test_one_long_chat_hides_neither_later_news_nor_the_other_chats_of_its_period(memory):
+def test_a_long_chat_does_not_crowd_out_later_or_neighbouring_chats(memory):
     steps = [f"Step {n} of our kitchen project needs work this month, and we have three offers." for n in range(24)]
     news = "The bank refused the loan, so the kitchen project is cancelled. Draft a letter that asks for their reasons."
     others = ["Fill in the visa form for Vietnam.", "The boiler shows error F28.", news]

@@ -1,4 +1,4 @@
-"""The searches of a follow-up share their work."""
+"""The searches for a follow-up question share their results."""
 
 import pytest
 
@@ -34,13 +34,13 @@ def take_turns(memory):
     return turn.context.text
 
 
-def test_the_middle_of_a_thread_is_searched_although_each_turn_is_embedded_once(encoded_texts):
+def test_a_follow_up_searches_the_whole_thread_but_embeds_each_turn_once(encoded_texts):
     with Memory(":memory:") as memory:
         assert FACT in take_turns(memory)
     assert encoded_texts == THREAD
 
 
-def test_a_model_without_token_vectors_gets_the_thread_as_one_text(encoded_texts):
+def test_a_model_without_token_vectors_embeds_the_thread_as_one_text(encoded_texts):
     with Memory(":memory:", model="hashing") as memory:
         take_turns(memory)
     assert encoded_texts.count("\n".join(THREAD)) == encoded_texts.count(THREAD[1]) == 1

@@ -1,4 +1,4 @@
-"""When messages are embedded, where their vectors are, and what each stage of the ranking does."""
+"""Tests for message embedding, vector storage, and each stage of ranking."""
 
 import asyncio
 import random
@@ -101,15 +101,15 @@ def test_a_search_works_even_if_the_model_is_down_or_fails_on_one_text(history):
     assert history.find("tea") == ["green tea", "poison"]
 
 
-def test_withdrawn_messages_make_room_for_others(history):
+def test_withdrawn_messages_do_not_count_towards_the_result_limit(history):
     for _ in range(50):
         history.say("tea", withdrawn=True)
     history.say("a teapot")
     assert history.find("tea", limit=1) == ["a teapot"]
 
 
-def test_messages_with_the_same_time_are_all_found(history):
-    for number in range(12):  # Their keys do not rise: "10" comes before "9".
+def test_messages_with_the_same_timestamp_are_all_found(history):
+    for number in range(12):  # Keys sort as strings, so "10" comes before "9".
         history.say(f"word{number}", created=7)
         assert history.ask(f"word{number}").hits[0].message["content"] == f"word{number}"
 
@@ -123,7 +123,7 @@ def test_a_withdrawn_copy_does_not_hide_the_other_copies(history):
     assert [keys.message("acme", hit.message["id"]) for hit in history.ask("tea", for_prompt=True).hits] == [kept]
 
 
-def test_a_message_without_a_vector_enters_a_prompt_only_if_its_words_cover_enough(history):
+def test_an_unembedded_message_is_recalled_only_if_it_matches_enough_keywords(history):
     for text in ("What is the password?", "My bicycle is red", "I have two cats", "\u6211\u517b\u4e86\u732b"):
         history.say(text)
     history.model.away = True
@@ -132,7 +132,7 @@ def test_a_message_without_a_vector_enters_a_prompt_only_if_its_words_cover_enou
     assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
 
 
-def test_a_withdrawn_message_does_not_bring_in_its_neighbours(history):
+def test_a_withdrawn_message_does_not_pull_in_its_neighbours(history):
     history.fill(20)
     history.say("green tea", withdrawn=True)
     history.say("green tea?", group="a", role="ASSISTANT", withdrawn=True)
@@ -142,7 +142,7 @@ def test_a_withdrawn_message_does_not_bring_in_its_neighbours(history):
     assert history.find("some green tea", for_prompt=True) == []
 
 
-def test_a_daily_question_with_short_answers_leaves_room_for_the_rest(history):
+def test_a_repeated_daily_question_does_not_crowd_out_other_results(history):
     history.fill()
     history.say("I want the weather in Celsius, and never in Fahrenheit")
     for day in range(30):
@@ -177,7 +177,7 @@ def test_the_only_message_with_a_rare_word_is_first_even_if_the_assistant_said_i
     assert history.find("Middlemarch", limit=1) == ["Do you know Middlemarch ?"]
 
 
-def test_speaker_date_and_role_decide_between_equal_texts(history):
+def test_ties_between_identical_texts_are_broken_by_speaker_date_and_role(history):
     history.fill()
     history.say("went hiking", name="Ann Lee", said=from_text("2023-05-08"))
     history.say("went hiking", name="Bob", said=from_text("2023-07-01"))
@@ -217,7 +217,7 @@ def list_scores(history, query):
 @in_a_folder
 @pytest.mark.usefixtures("small_blocks")
 @pytest.mark.parametrize("seed", range(3))
-def test_blocks_give_the_same_answers_as_rows_after_any_changes(history, monkeypatch, seed):
+def test_block_based_search_matches_row_based_search_after_random_changes(history, monkeypatch, seed):
     chance, stored, time = random.Random(seed), [], 0
     words = ["tea", "milk", "Lisbon", "cats", "why?", "bread"]
     for _ in range(12):
@@ -241,7 +241,7 @@ def test_blocks_give_the_same_answers_as_rows_after_any_changes(history, monkeyp
 
 @pytest.mark.usefixtures("small_blocks")
 @pytest.mark.parametrize("cause", ["deletion", "damage"])
-def test_a_new_process_splits_only_the_texts_of_a_lost_block(history, monkeypatch, cause):
+def test_after_a_restart_only_the_texts_of_a_lost_block_are_tokenized_again(history, monkeypatch, cause):
     stored, split = history.fill(81), []
     history.find("filler")
     if cause == "deletion":
@@ -321,7 +321,7 @@ def test_a_query_that_the_model_failed_on_is_tried_again(history):
 
 
 def test_a_query_that_an_endpoint_has_refused_is_sent_again(history, monkeypatch):
-    """An endpoint has no token vectors, and a query that it refuses gets a void vector."""
+    """An endpoint has no token vectors, and a query that it rejects gets an empty vector."""
     history.say("green tea")
     history.find("tea")
     sent = []
@@ -377,7 +377,7 @@ def test_shutdown_stores_the_current_batch_and_starts_no_other(history, monkeypa
 
     async def end():
         ending = asyncio.create_task(history.search.wind_down())
-        for _ in range(100):  # These are turns of the loop, and no time has to pass.
+        for _ in range(100):  # Let the event loop run without waiting.
             await asyncio.sleep(0)
         history.model.gate.set()
         assert not ending.done()
@@ -387,7 +387,7 @@ def test_shutdown_stores_the_current_batch_and_starts_no_other(history, monkeypa
     assert (history.list_embedded(row_keys), len(history.model.texts)) == (row_keys[-64:], 64)
 
 
-def test_a_short_text_is_not_padded_to_a_long_one():
+def test_a_short_text_is_not_padded_to_the_length_of_a_long_one():
     assert list(pack_batches("abcde", [10, 12, 14, 200, 205], 16)) == [["a", "b", "c"], ["d", "e"]]
 
 

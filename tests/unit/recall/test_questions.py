@@ -35,7 +35,7 @@ NO_OVERVIEW = (
 )
 
 
-def test_an_overview_needs_a_look_back_and_no_subject():
+def test_only_retrospective_questions_without_a_subject_request_an_overview():
     assert [text for text in f"{ABOUT_PERSON}|{ABOUT_TALK}".split("|") if not asks_for_overview(text)] == []
     assert [text for text in NO_OVERVIEW.split("|") if asks_for_overview(text)] == []
 

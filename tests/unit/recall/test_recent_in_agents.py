@@ -1,4 +1,4 @@
-"""With the real model, recent messages neither change a running agent's context nor fill MCP's."""
+"""With the real model, recent messages do not change a running agent's context and are omitted from MCP contexts."""
 
 import asyncio
 from types import SimpleNamespace
@@ -33,7 +33,7 @@ def chat_elsewhere(memory, user):
     return "Rice."
 
 
-def test_the_context_of_mcp_has_statements_and_no_recent_messages(memory, user):
+def test_the_mcp_context_includes_statements_but_no_recent_messages(memory, user):
     async def send(request):
         return memory.send(request)
 
@@ -72,7 +72,7 @@ def test_another_chat_does_not_change_the_context_of_a_langchain_run(memory, use
 
 
 def test_another_chat_does_not_change_the_context_of_an_openai_run(memory, user):
-    from tests.support.turn_drivers import openai_agents as driver  # This skips the test without the SDK.
+    from tests.support.turn_drivers import openai_agents as driver  # Skips the test if the SDK is not installed.
 
     questions = []
     replies = iter([driver.CALL, driver.CALL, "Risotto."])

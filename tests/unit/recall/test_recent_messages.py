@@ -63,7 +63,7 @@ def test_a_short_history_is_recalled_for_any_turn(memory, said, turn):
 
 
 @pytest.mark.parametrize("turn", ["Let's continue where we left off", "continue"])
-def test_a_new_chat_gets_the_ending_of_the_last_one_and_no_other_answer(memory, turn):
+def test_a_new_chat_recalls_only_the_final_answer_of_the_previous_chat(memory, turn):
     take_turn(memory, "older", "What is 17 times 23?", "391.")
     take_turn(memory, "last", *LETTER)
     assert [item.text for item in memory.context(turn).items] == ["What is 17 times 23?", *LETTER]
@@ -76,7 +76,7 @@ def test_only_a_short_turn_gives_the_last_chats_ending_priority_over_matches(mem
     assert "shorten" not in memory.context(f"{RECIPE}, and say how long it takes", budget=400).text
 
 
-def test_a_request_may_be_longer_than_a_question_and_still_resume_the_last_chat(memory):
+def test_a_longer_request_resumes_the_last_chat_but_a_long_question_does_not(memory):
     store(memory, "recipes", RECIPE_REQUESTS)
     take_turn(memory, "last", *LETTER)
     assert "shorten" in memory.context("Go on, and then a recipe for tonight", budget=400).text
@@ -95,7 +95,7 @@ def test_an_overview_contains_no_password(memory):
     assert [item.text for item in memory.context("What do you know about me?").items] == facts
 
 
-def test_a_long_message_keeps_its_ends_and_is_judged_whole(memory):
+def test_a_long_message_is_checked_for_secrets_in_full_and_shown_by_its_start_and_end(memory):
     filler = "The meeting has been moved to the large room. " * 60
     store(memory, "chat", [f"Minutes. {filler}The password is otter. {filler}", f"Agenda. {filler}Signed, Bo"])
     (item,) = memory.context("hi").items
@@ -104,7 +104,7 @@ def test_a_long_message_keeps_its_ends_and_is_judged_whole(memory):
     assert len(item.text) <= len(" … ") + 300
 
 
-def test_no_answer_brings_back_a_secret_even_indirectly(memory):
+def test_no_recalled_answer_reveals_a_secret_even_indirectly(memory):
     secret = take_turn(memory, "1", "My wifi password is marmalade", "Noted.")
     first_hand = memory.conversation("2").add("assistant", "You said it is marmalade.", given=[secret])
     assert "marmalade" not in recall_unasked(memory)
@@ -183,12 +183,12 @@ def test_an_unrelated_remark_does_not_displace_a_fact(memory):
     assert "peanut" in memory.context(f"{RECIPE}, please", budget=500).text
 
 
-def test_the_first_context_in_a_long_history_has_its_facts_and_equals_a_later_one(memory):
+def test_the_first_context_in_a_long_history_matches_later_ones(memory):
     verbs = "saw", "found", "drew", "lost", "counted", "noticed", "sorted"
     sorts = "blue", "tiny", "odd", "round", "shiny", "faded"
     things = "cloud", "pebble", "button", "shadow", "ribbon", "leaf", "arrow"
     store(memory, "first", ["I have coeliac disease, so gluten makes me seriously ill."])
-    for verb in verbs:  # 294 remarks, which are more than a turn probes
+    for verb in verbs:  # 294 remarks, more than one turn examines
         store(memory, verb, [f"I {verb} the {sort} {thing} just now" for sort, thing in product(sorts, things)])
 
     cold = memory.context(RECIPE).text

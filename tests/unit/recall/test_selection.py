@@ -1,4 +1,4 @@
-"""Which candidates are relevant enough for a prompt."""
+"""Tests for selecting the candidates that are relevant enough for a prompt."""
 
 import numpy as np
 import pytest
@@ -32,18 +32,18 @@ def test_the_strongest_match_decides_how_many_messages_are_included():
     assert [count_places(strength) for strength in (-np.inf, 0.19, 0.2, 0.27, 0.45)] == [0, 0, 1, 2, 17]
 
 
-def test_a_cosine_that_all_texts_reach_selects_none():
+def test_a_similarity_shared_by_all_texts_selects_none_of_them():
     assert count_places(weigh([0.45] + [0.0] * 99).strength.max()) > 15
     assert count_places(weigh([0.45] + [0.4] * 99).strength.max()) == 0
     assert count_places(weigh([0.45] + [NOT_COMPARED] * 99, hidden_mean=0.4).strength.max()) == 0
 
 
-def test_neither_copies_nor_a_small_history_make_a_match_look_ordinary():
+def test_duplicates_and_small_histories_do_not_weaken_a_match():
     assert count_places(weigh([0.45] * 100, repeats=range(1, 100)).strength.max()) > 8
     assert count_places(weigh([0.45, 0.45]).strength.max()) > 2
 
 
-def test_a_turn_close_to_small_talk_gets_one_message_for_a_clear_match_and_none_for_a_fair_one():
+def test_a_turn_resembling_small_talk_recalls_only_strong_matches():
     def count(cosine, level):
         return count_places(weigh([cosine] + [0.0] * 99, small_talk_level=level).strength.max())
 
@@ -51,7 +51,7 @@ def test_a_turn_close_to_small_talk_gets_one_message_for_a_clear_match_and_none_
     assert count(0.95, 0.6) > 100
 
 
-def test_only_built_in_models_have_unreadable_scripts():
+def test_only_built_in_models_treat_some_scripts_as_unreadable():
     default = find_traits("all-MiniLM-L6-v2@0.1.0")
     assert [default.measure_readable(text) for text in ("Grüße 12", "你好", "abc 好", "🎉")] == [1, 0, 0.5, 1]
     assert find_traits("api:other").measure_readable("你好") == 1

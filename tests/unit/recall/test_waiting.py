@@ -1,4 +1,4 @@
-"""A turn waits neither for other people's histories nor, after a pause, for the turn before it."""
+"""A turn does not wait for other users' histories to be embedded, nor for the previous turn after a pause."""
 
 import asyncio
 import threading
@@ -26,7 +26,7 @@ def quick_checks(monkeypatch):
 
 
 class Fillers:
-    """Makes the model take one step for each filler, and holds the steps up until `gate` is set."""
+    """Makes the model embed one filler text per step, and blocks each step until `gate` is set."""
 
     def __init__(self, model):
         self.gate, self.order, encode = threading.Event(), [], model.encode_in_steps
@@ -43,7 +43,7 @@ class Fillers:
 
 
 def request_vectors(history, row_keys):
-    """Do what a worker on Kafka does with a gateway's request."""
+    """Handle a gateway's embedding request as a Kafka worker does."""
     request = EmbeddingRequest(0, ANN.tenant, row_keys[0].rpartition("/")[2], len(row_keys))
     history.run(history.search._indexing.request(request, {}))
 
@@ -95,7 +95,7 @@ def test_a_turn_is_embedded_during_the_pause_after_it(history, earlier_count):
 
 
 @pytest.mark.usefixtures("quick_checks")
-def test_new_messages_add_to_the_backlog_of_a_history(history):
+def test_new_messages_are_added_to_an_existing_embedding_backlog(history):
     fillers = Fillers(history.model)
     history.fill(100)
     history.ask("query")

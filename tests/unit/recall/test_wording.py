@@ -1,4 +1,4 @@
-"""What a turn does in a conversation, and which times it names."""
+"""Tests for classifying a turn and for parsing the time periods that it mentions."""
 
 from datetime import UTC, date, datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -53,12 +53,12 @@ def test_small_talk_is_distinguished_from_requests():
         ([text for step in "abcdef" for text in (f"step {step}", "Done.")], "ok", [f"step {step}" for step in "cdef"]),
     ],
 )
-def test_a_turn_continues_those_before_it_if_it_is_short_or_was_asked_for(earlier, query, thread):
+def test_a_short_or_solicited_turn_continues_the_previous_thread(earlier, query, thread):
     assert find_thread(query, [Turn(text, bool(n % 2)) for n, text in enumerate(earlier)]) == thread
 
 
 def read(query, days=400):
-    """Read a query for a person who has said something on each of the last days."""
+    """Parse a query for a user who has sent a message on each of the last `days` days."""
     times = [from_datetime(NOW - timedelta(back)) for back in range(days)]
     table = MessageTable()
     row = {"role": "USER", "content": "tea", "group": "chat"}
@@ -101,7 +101,7 @@ def read(query, days=400):
         ("2026-03-09", 2, "What did I say between Monday and yesterday?|¿Qué dije desde el lunes hasta ayer?"),
     ],
 )
-def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days, queries):
+def test_a_query_with_only_a_time_selects_those_days_in_the_callers_time_zone(first, days, queries):
     edges = [date.fromisoformat(first) + timedelta(count) for count in (0, days)]
     period = tuple(from_datetime(datetime(day.year, day.month, day.day, tzinfo=ZONE)) for day in edges)
     for query in queries.split("|"):
@@ -122,17 +122,17 @@ def test_two_listed_days_exclude_the_days_between_them():
 @pytest.mark.parametrize(
     "query", ["Where did I hike yesterday?", "What should I do today?", "Remind me what I need to do today"]
 )
-def test_a_time_is_only_a_hint_if_the_query_has_a_subject_or_looks_ahead(query):
+def test_a_time_is_only_a_ranking_hint_if_the_query_has_a_subject_or_is_about_the_future(query):
     topic = read(query)
     assert (len(topic.periods), topic.selects) == (1, False)
 
 
-def test_a_question_about_the_chat_selects_its_period_despite_two_unknown_words():
+def test_a_question_about_a_past_chat_selects_its_period_despite_two_unknown_words():
     assert read("What sorts of puzzles did we discuss yesterday?").selects
     assert not read("What did I say yesterday about my red racing bike?").selects
 
 
-def test_a_day_without_messages_is_selected_only_if_it_is_certainly_past():
+def test_a_day_without_messages_is_selected_only_if_it_is_clearly_in_the_past():
     days = ["yesterday", "on 3 March 2026", "about 13 March", "about 13 March 2026", "about Friday"]
     assert [read(f"What did I tell you {day}?", days=0).selects for day in days] == [True, True, False, False, False]
 

@@ -1,4 +1,4 @@
-"""A one-time link opens the console once, for ten minutes, and the folder keeps no code."""
+"""A one-time link opens the console once and expires after ten minutes. Its code is not stored in the folder."""
 
 from __future__ import annotations
 

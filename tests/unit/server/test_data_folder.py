@@ -43,7 +43,7 @@ def other_process(folder: FolderFiles) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
 
 
-def test_the_lock_has_one_holder(tmp_path: Path) -> None:
+def test_only_one_process_can_hold_the_folder_lock(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path)
     first, second = SequencingLock(folder), SequencingLock(folder)
     assert first.acquire()
@@ -133,7 +133,7 @@ def test_the_error_names_a_folder_that_cannot_be_created(tmp_path: Path) -> None
 def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A commit made during the size check is in the write-ahead log, but not yet in the file."""
+    """A commit made during the size check is in the write-ahead log, but not yet in the database file."""
     folder = FolderFiles(tmp_path)
     server = folder.log()
     with closing(folder.connection()) as database:
@@ -151,7 +151,7 @@ def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
 
 def test_the_error_names_a_folder_that_cannot_be_written(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path / "data")
-    folder.path.rmdir()  # root could write despite any permissions
+    folder.path.rmdir()  # root ignores file permissions
     for write in (SequencingLock(folder).acquire, folder.token_key):
         with pytest.raises(
             Unavailable, match=rf"the data folder {re.escape(str(folder.path))} cannot be written .*check its owner"

@@ -22,7 +22,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def echo(scope: Scope, receive: Receive, send: Send) -> None:
-    """Answer a body with itself."""
+    """Echo the request body."""
     with suppress(ClientDisconnect):
         await PlainTextResponse(await Request(scope, receive).body())(scope, receive, send)
 

@@ -28,15 +28,14 @@ LONG = " ".join(f"word{n}" for n in range(2_000))
 
 @pytest.fixture
 def story(tmp_path: Path) -> Iterator[Story]:
-    """Return a new folder and a model."""
     with models.serving() as model:
         made = Story(tmp_path, model)
         yield made
         made.core.stop()
 
 
-def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story) -> None:
-    """Completing it would hide it. The model is not asked again, and it completes once the hold is released."""
+def test_a_session_under_legal_hold_stays_due_and_is_extracted_only_once(story: Story) -> None:
+    """Completing the extraction would hide the session. After the hold, it completes without another model call."""
 
     async def run() -> None:
         hold = await story.say(sample_commands.hold_person("p1", slot_of("acme")))
@@ -131,7 +130,7 @@ WRONG: dict[str, models.Reply] = {
 
 @pytest.mark.parametrize("how", WRONG)
 def test_a_failing_model_causes_no_loss_or_duplicates(story: Story, how: str) -> None:
-    """The session backs off beyond the next poll, and a later attempt finds everything."""
+    """The session's backoff outlasts the next poll, and a later attempt extracts everything."""
 
     async def told() -> None:
         space, _ = await story.session()
@@ -194,7 +193,7 @@ def test_only_one_of_two_concurrent_workers_stores_its_findings(story: Story) ->
     asyncio.run(told())
 
 
-def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) -> None:
+def test_nothing_is_stored_for_a_session_that_is_deleted_during_extraction(story: Story) -> None:
 
     async def told() -> None:
         space, session = await story.session()
@@ -211,7 +210,7 @@ def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) ->
 
 @pytest.mark.parametrize("when", ["the model answers", "memories are written"])
 @pytest.mark.parametrize("what", ["appended", "changed"])
-def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
+def test_events_that_the_model_has_not_seen_are_never_hidden(story, when, what):
     async def run():
         space, session = await story.session(softDelete=True)
         late = [

@@ -1,4 +1,4 @@
-"""A legal hold protects exactly the shared memories that were sources for its person's answers and calls."""
+"""A legal hold protects exactly the shared memories cited by the held user's answers and tool calls."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def operate(tmp_path, monkeypatch):
 
 @pytest.fixture
 def memory(tmp_path, operate):
-    """Yield a store in which a call of the held Bob was given the first rule, and only Ann the second."""
+    """Yield a store with two shared rules. Bob is under a hold and used the first. Only Ann used the second."""
     with Memory(tmp_path, settings={"shared": True}) as memory:
         memory.add("Refund up to 410 euros.", user=SHARED, pinned=True)
         memory.conversation("shop", user="bob").begin_turn("A refund, please.").finish(call_tool("call"))
@@ -32,7 +32,7 @@ def memory(tmp_path, operate):
         yield memory
 
 
-def test_guarantee_7_no_erasure_removes_the_evidence_before_the_hold_ends(memory, operate, capsys):
+def test_guarantee_7_shared_memories_cited_by_a_held_user_cannot_be_erased(memory, operate, capsys):
     rule, other_rule = memory.list(user=SHARED)
     memory.delete(other_rule.id)
     memory.retire(rule.id)
@@ -52,7 +52,7 @@ def test_guarantee_7_no_erasure_removes_the_evidence_before_the_hold_ends(memory
     memory.delete(rule.id)
 
 
-def test_guarantee_7_a_sweep_and_its_preview_spare_only_the_evidence(memory, operate):
+def test_guarantee_7_a_sweep_and_its_preview_keep_only_the_held_shared_memories(memory, operate):
     rule, _ = memory.list(user=SHARED)
     preview = memory.preview_retention(memory_days=0)
     assert (preview.memories, preview.held) == (1, 1)
@@ -83,7 +83,7 @@ def test_guarantee_7_a_deletion_published_directly_to_the_log_removes_no_shared_
         assert memory.count(user=SHARED) == 1
 
 
-def test_guarantee_7_a_server_lets_a_published_deletion_remove_anything_but_the_evidence(memory, tmp_path):
+def test_guarantee_7_a_published_deletion_removes_only_shared_memories_that_are_not_held(memory, tmp_path):
     rule, other_rule = memory.list(user=SHARED)
     memory.close()
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def chats(tmp_path):
-    """Yield a chat of each user. The folder must verify in the end."""
+    """Yield one chat per user, and verify the folder afterwards."""
     with Memory(tmp_path, model="hashing") as memory:
         yield [memory.conversation("shop", user=user) for user in ("ann", find_neighbour("local", "assistant"))]
     assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
@@ -39,7 +39,7 @@ def test_each_users_turn_is_resumed_finished_and_regenerated_independently(chats
             chat.begin_turn("Pay twice.", idempotency_key="1")
 
 
-def test_an_erased_chat_stays_erased_and_does_not_block_a_neighbours_key(chats):
+def test_an_erased_chat_stays_erased_and_does_not_block_another_users_key(chats):
     erased, other = chats
     other.add("user", "Hello!")
     erased.add("user", "A secret.", idempotency_key="1")
@@ -50,7 +50,7 @@ def test_an_erased_chat_stays_erased_and_does_not_block_a_neighbours_key(chats):
         erased.add("user", "A secret.", idempotency_key="1")
 
 
-def test_each_change_and_deletion_is_decided_once():
+def test_users_in_the_same_slot_can_use_the_same_keys_for_changes_and_deletions():
     story, sent = given(), []
 
     def send(command, key):
@@ -70,7 +70,7 @@ def test_each_change_and_deletion_is_decided_once():
         assert story.when(delete_conversation(invoker=user), key="4").facts
 
 
-def test_an_earlier_log_is_decided_as_before_and_its_keys_still_apply():
+def test_logs_from_before_per_user_keys_keep_their_decisions_and_their_keys():
     story = given(rules=Rules(owner_keys=False))
     neighbour = add_memory(invoker=find_neighbour("acme", "bot"))
     first = story.when(add_memory(), key="1").facts

@@ -1,4 +1,4 @@
-"""The base of all requests."""
+"""Tests for the base class of request models."""
 
 import sys
 import threading
@@ -12,7 +12,7 @@ from mnemolog.service.models import RequestModel, Text, User, parse_request
 pytestmark = pytest.mark.unit
 
 
-def test_several_threads_may_be_the_first_to_use_a_model():
+def test_the_first_use_of_a_request_model_is_thread_safe():
     together, interval = threading.Barrier(6, timeout=60), sys.getswitchinterval()
 
     def parse(model):

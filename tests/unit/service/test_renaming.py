@@ -1,4 +1,4 @@
-"""Renaming over HTTP, where it meets holds and erasures. tests/support/view_stories.py has the rest."""
+"""How renaming over HTTP interacts with holds and erasures. Other cases are in tests/support/view_stories.py."""
 
 import uuid
 
@@ -36,7 +36,7 @@ def test_under_a_hold_a_conversation_is_renamed_and_every_title_is_kept(send):
     assert [text.count(f"renamed to “{title}”") for title in ("Zebrafinch", "Birds")] == [1, 1]
 
 
-def test_a_rename_that_races_with_an_erasure_leaves_nothing(send, monkeypatch):
+def test_a_rename_that_races_with_an_erasure_does_not_recreate_the_conversation(send, monkeypatch):
     add_rows = Conversations.add_rows
 
     async def erase_first(self, ctx, command):

@@ -29,7 +29,7 @@ def copy(memory):
 
 
 def bring(export, copy):
-    """Import an export, and return what a model would read of the chat."""
+    """Import an export, and return the chat as a model would see it."""
     assert not copy.import_person(export, user=copy.user).problems
     return [message.text for message in copy.conversation("shop").messages(withdrawn=False)]
 
@@ -55,7 +55,7 @@ def test_the_undo_of_an_edit_is_imported(source, copy):
     assert bring(source.export(), copy) == ["One."]
 
 
-def test_a_reversal_at_the_source_leaves_a_local_undo_alone(source, copy):
+def test_importing_a_reversal_does_not_override_a_local_undo(source, copy):
     source.conversation("shop").add("user", "Hello!")
     bring(source.export(), copy)
     copy.undo(conversation="shop").apply()

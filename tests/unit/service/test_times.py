@@ -55,33 +55,33 @@ def in_berlin(monkeypatch):
         *("2027-01-04T14:30+02", "2027-01-04 14:30:00 +0200", "2027-01-04T07:30:00.000-05:00", "2027-01-04T18+05:30"),
     ],
 )
-def test_each_unambiguous_form_is_read(text):
+def test_every_unambiguous_time_format_is_parsed(text):
     assert to_text(from_text(check_time(text))) == "2027-01-04T12:30:00.000000Z"
 
 
 @pytest.mark.parametrize(
     "text", ["2027-01-04T123Z", "2027-01-04 02:00:00.123456 PM+02:00", "2027-01-04T12:30+02.5", "2027-01-04012:30"]
 )
-def test_other_forms_that_python_misreads_are_refused(text):
+def test_time_formats_that_python_would_misread_are_rejected(text):
     with pytest.raises(ValueError, match="ISO 8601"):
         check_time(text)
 
 
-def test_no_unix_time_is_read_as_a_date():
+def test_a_unix_timestamp_is_never_parsed_as_a_date():
     for seconds in range(1_799_020_800, 1_799_020_800 + 200 * 86_400, 3_600):
         for digits in ("", "000", "000000"):
             with pytest.raises(ValueError, match="Unix time"):
                 check_time(f"{seconds}{digits}")
 
 
-def test_an_impossible_day_is_explained_without_quoting_it():
+def test_an_impossible_date_is_explained_without_quoting_it():
     with pytest.raises(ValueError, match="does not exist") as refusal:
         check_time("1987-02-30")
     assert "1987" not in str(refusal.value)
 
 
 @pytest.mark.parametrize(("text", "cause"), MISTAKES.items())
-def test_every_entry_point_reports_the_cause(memory, text, cause):
+def test_every_entry_point_explains_why_a_time_is_invalid(memory, text, cause):
     calls = [
         lambda: memory.events(since=text),
         lambda: memory.replay(user="ida", as_of=text),
@@ -95,7 +95,7 @@ def test_every_entry_point_reports_the_cause(memory, text, cause):
         with pytest.raises(Invalid, match=cause):
             call()
 
-    if not text.isdecimal():  # The shell and the importer understand Unix times.
+    if not text.isdecimal():  # The CLI and the importer accept Unix timestamps.
         with pytest.raises(BadConfiguration, match=cause):
             instant("--since", text)
         with pytest.raises(Malformed):
@@ -107,7 +107,7 @@ def test_a_numeric_as_of_gets_a_clear_error(memory):
         memory.replay(user="ida", as_of=1_799_064_000)
 
 
-def test_a_lower_case_z_is_accepted(memory):
+def test_a_lowercase_z_suffix_is_accepted_in_timestamps(memory):
     event = memory.session("z", user="zoe").add("paid", created="2026-01-04T12:00:00z")
     assert event.created == datetime(2026, 1, 4, 12, tzinfo=UTC)
     assert memory.events(user="zoe", since="2026-01-04T12:00:00z") == [event]
@@ -126,7 +126,7 @@ def test_a_week_ends_on_sunday():
     assert extend_day("2027-W01") == "2027-01-10T23:59:59.999999Z"
 
 
-def test_a_stored_command_and_a_copied_expiry_keep_the_lenient_parser():
+def test_stored_commands_and_copied_expiries_use_the_lenient_time_parser():
     fields = {"content": "Ida has a ticket.", "expires": "2027-01-04+02:00"}
     with pytest.raises(ValidationError):
         validate(NewMemory, fields)
@@ -144,7 +144,7 @@ def test_timezone_applies_to_a_time_of_day(memory, convert):
 
 
 @pytest.mark.usefixtures("in_berlin")
-def test_without_timezone_text_is_utc_and_a_naive_datetime_is_local(memory):
+def test_without_a_timezone_strings_are_utc_and_naive_datetimes_are_local(memory):
     def find(moment, **options):
         return len(memory.search_messages("ferry", user="ida", since=moment, until=moment, **options))
 

@@ -8,7 +8,7 @@ STATUS = {"user": "ann", "key": "status"}
 
 @pytest.fixture
 def meanwhile(parts, context, monkeypatch):
-    """Return a function that schedules another call for the moment after the next command was decided."""
+    """Return a function that schedules a call to run right after the next command is decided."""
 
     def schedule(operation, **arguments):
         bus = parts.services.ports.bus
@@ -25,7 +25,7 @@ def meanwhile(parts, context, monkeypatch):
     return schedule
 
 
-def test_each_writer_of_a_key_gets_its_own_version(call, meanwhile):
+def test_concurrent_writers_to_one_key_each_receive_their_own_version(call, meanwhile):
     for version in (1, 3):
         meanwhile("memories.add", text="theirs", metadata={"by": "them"}, pinned=True, **STATUS)
         entry = call("memories.add", text="mine", metadata={"by": "me"}, pinned=False, **STATUS)
@@ -37,7 +37,7 @@ def test_each_writer_of_a_key_gets_its_own_version(call, meanwhile):
     assert updated["created"] == entry["created"]
 
 
-def test_a_new_memory_is_returned_as_reads_show_it(call):
+def test_a_write_returns_the_same_memory_as_a_later_read(call):
     rare = {"created": "2020-01-01T00:00:00Z", "expires": "2100-01-01T00:00:00Z", "conversation": "chat"}
     entry = call("memories.add", text="mine", metadata={"a": 1.0}, pinned=True, **rare, **STATUS)
     assert entry == call("memories.get", id=entry["id"])

@@ -31,7 +31,7 @@ def test_a_token_is_renewed_early_and_survives_a_failed_renewal():
         cache.get_token()
 
 
-def test_msk_gets_a_signed_request(monkeypatch, tmp_path):
+def test_the_msk_token_is_a_request_signed_for_the_configured_region(monkeypatch, tmp_path):
     pytest.importorskip("aws_msk_iam_sasl_signer")
     for name in [name for name in os.environ if name.startswith(("AWS_", "BOTO_"))]:
         monkeypatch.delenv(name)

@@ -75,7 +75,7 @@ def test_options_override_variables_and_variables_override_the_file(
         ("MNEMOLOG_CHAT_URL", "http://127.0.0.1:11434/\tv1", "a URL like"),
     ],
 )
-def test_a_wrong_variable_gets_an_error_that_says_what_it_must_be(
+def test_the_error_for_an_invalid_variable_states_the_expected_value(
     variable: str, value: str, needs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(variable, value)
@@ -250,7 +250,7 @@ def test_config_check_says_that_a_folder_ignores_the_token_key(monkeypatch, caps
 
 
 def test_every_secret_setting_is_left_out_of_repr() -> None:
-    """Otherwise a traceback could show it."""
+    """Otherwise a traceback could reveal the secret."""
     known = {f.name: f for f in fields(Settings)}
     assert known.keys() >= SECRETS
     assert not [name for name in SECRETS if known[name].repr]
@@ -304,7 +304,7 @@ def test_kafka_servers_are_accepted_in_the_forms_that_kafkas_clients_use(servers
 
 
 def test_a_certificate_with_a_mismatched_key_is_rejected(tmp_path: Path) -> None:
-    """TLS would report this only at the first connection."""
+    """TLS would not report the mismatch until the first connection."""
     authority = Authority(tmp_path)
     one, other = authority.client("one"), authority.client("other")
     given = {"redis": "rediss://x", "redis_ca": str(authority.ca), "redis_certificate": str(one.certificate)}
@@ -381,7 +381,7 @@ def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pyte
     ],
 )
 def test_no_error_quotes_a_secret(variable: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This covers a password in a URL, and a secret given in place of its file name."""
+    """Secrets include a password in a URL, and a secret passed instead of its file name."""
     monkeypatch.setenv(variable, value)
     with pytest.raises(BadConfiguration, match=variable) as error:
         load({})
@@ -394,8 +394,8 @@ def test_the_default_rate_limit_allows_a_burst_of_a_thousand_requests() -> None:
     assert any(limits.throttle_request("acme", 0) for _ in range(10_000))
 
 
-def test_the_error_for_a_certificate_with_a_byte_order_mark_says_so(tmp_path: Path) -> None:
-    """OpenSSL only says that it found no certificate, although the user can see one."""
+def test_the_error_for_a_certificate_mentions_its_byte_order_mark(tmp_path: Path) -> None:
+    """OpenSSL only reports that it found no certificate, even though the file visibly contains one."""
     file = tmp_path / "ca.pem"
     file.write_text("-----BEGIN CERTIFICATE-----", "utf-8-sig")
     with pytest.raises(BadConfiguration, match=r"ca\.pem is not a PEM file: it begins with a byte-order mark"):

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 class Site:
-    """A server that tells each client the name in its certificate, and the files of that client."""
+    """A TLS server that echoes the name in each client's certificate, along with the client's certificate files."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -25,7 +25,7 @@ class Site:
         self.renew("first")
 
     def renew(self, name):
-        """Replace the authority and all certificates."""
+        """Replace the certificate authority and all certificates."""
         authority = Authority(self.folder, name)
         client = authority.client(name)
         for source, target in zip((authority.ca, client.certificate, client.key), self.files.values(), strict=True):

@@ -45,7 +45,7 @@ def test_a_known_vulnerability_fails_the_check(
 
 
 @pytest.mark.parametrize("page", [b"<html>Log in to the train's network</html>", b"{}"])
-def test_a_captive_portals_page_counts_as_not_checked(
+def test_a_captive_portal_response_counts_as_not_checked(
     page: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Captive portals answer every request with their own page."""

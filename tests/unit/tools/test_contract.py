@@ -31,12 +31,10 @@ GOLDEN = [*(ROOT / "tests/golden/commands").glob("*.json"), *(ROOT / "tests/gold
 
 
 def document(path: str) -> Any:
-    """Return a file of the contract."""
     return json.loads((ROOT / "docs" / path).read_text("utf-8"))
 
 
 def refs(value: Any) -> Iterator[str]:
-    """Yield every `$ref` in a document."""
     if isinstance(value, dict):
         for key, inner in value.items():
             if key == "$ref":
@@ -101,7 +99,7 @@ def test_the_signature_vectors_match_the_documentation() -> None:
 
 
 def test_the_signed_commands_of_the_vectors_are_accepted() -> None:
-    """The rules trust their authority and require all tenants to sign."""
+    """The rules trust the vectors' authority and require all tenants to sign."""
     found = document("signature-vectors.json")
     rules = Rules(signers=("*",), authorities=(found["keys"]["authority"]["public"],))
     for command in found["commands"]:
@@ -152,7 +150,7 @@ def test_each_outcome_matches_its_schema(result: Accepted | Rejected) -> None:
 
 
 def test_the_routing_vectors_match_the_documentation() -> None:
-    """They are recomputed by the rule in docs/reference/formats.md, without our code."""
+    """The vectors are recomputed from the rule in docs/reference/formats.md, without using our code."""
     found = document("routing-vectors.json")
     assert found["hashed"]
     for vector in found["hashed"]:

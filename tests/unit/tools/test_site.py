@@ -25,7 +25,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def test_the_site_builds_strictly(pages: Path) -> None:
+def test_the_docs_site_builds_in_strict_mode(pages: Path) -> None:
     """In strict mode, mkdocs rejects broken links and anchors, and pages missing from the navigation."""
     config = (ROOT / "mkdocs.yml").read_text("utf-8")
     named = config.replace("build/pages", str(pages)).replace("build/site", str(pages.parent / "site"))

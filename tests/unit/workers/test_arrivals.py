@@ -1,4 +1,4 @@
-"""The routers of a process read the ends of the facts once."""
+"""The routers in one process share a single read of the fact log's end offsets."""
 
 import asyncio
 import time

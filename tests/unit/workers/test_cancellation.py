@@ -16,7 +16,7 @@ from tests.support.waiting import is_empty, until_async
 
 
 def test_a_cancellation_at_the_end_of_a_close_reaches_the_caller() -> None:
-    """This happens when one role of a worker fails while another is closing its client for a retry."""
+    """One of a worker's roles can fail while another is closing its client for a retry."""
 
     async def story() -> None:
         async def close() -> None:
@@ -59,7 +59,7 @@ def test_an_error_while_closing_is_ignored() -> None:
 
 
 def test_a_close_that_hangs_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a client would wait for a broker that is down."""
+    """Without a timeout, closing would wait for a broker that is down."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.01)
     asyncio.run(close_quietly(asyncio.Event().wait))
 
@@ -67,7 +67,7 @@ def test_a_close_that_hangs_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_closing_a_stuck_producer_leaks_no_task_or_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Otherwise it could later deliver records that its caller has given up on."""
+    """A leaked producer could later deliver records that its caller has given up on."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.05)
 
     async def story() -> None:
@@ -90,8 +90,11 @@ def test_closing_a_stuck_producer_leaks_no_task_or_connection(
     asyncio.run(story())
 
 
-def test_a_cancellation_wins_over_fencing() -> None:
-    """A rebalance causes both, and waits for the task. A task that saw only the fencing would keep running."""
+def test_cancellation_takes_precedence_over_fencing() -> None:
+    """A rebalance both cancels and fences the task, then waits for it.
+
+    Seeing only the fencing, it would keep running.
+    """
 
     async def story() -> None:
         producer = Cluster("nowhere:1").producer(transactional_id="mine")

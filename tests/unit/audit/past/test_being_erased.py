@@ -50,7 +50,7 @@ def owner(line: Pipeline) -> dict[str, str]:
 
 
 def memory(line: Pipeline) -> dict[str, str]:
-    """Erase a memory that has more facts than one command can erase."""
+    """Erase a memory whose facts are too many for a single erase command."""
     identifier = line.say(add_memory(SECRET))
     for n in range(LIMIT + 1):
         line.say(update_memory(identifier, content=f"{SECRET} {n}"))
@@ -69,7 +69,7 @@ def session(line: Pipeline) -> dict[str, str]:
 
 
 def space(line: Pipeline) -> dict[str, str]:
-    """Erase a space, whose sessions wait for the eraser."""
+    """Erase a space, leaving its sessions to the background eraser."""
     identifier = line.say(create_space(description=SECRET))
     opened = line.say(create_session(identifier, description=SECRET))
     line.say(append_events(identifier, opened, event(SECRET)))
@@ -79,8 +79,8 @@ def space(line: Pipeline) -> dict[str, str]:
 
 @pytest.mark.parametrize("erased", [owner, memory, session, space])
 @pytest.mark.parametrize("ranges", [0, 1])
-def test_guarantee_7_what_is_being_erased_is_hidden_from_audits(erased: Any, ranges: int) -> None:
-    """Checks every route, both before the eraser starts and after it has erased the first facts."""
+def test_guarantee_7_audits_hide_data_that_is_being_erased(erased: Any, ranges: int) -> None:
+    """Every route is checked twice: before the eraser starts, and after it has erased the first facts."""
     line = Pipeline()
     kept = line.say(add_memory("likes tea", invoker="bob"))
     asked = erased(line)

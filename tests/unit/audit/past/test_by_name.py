@@ -50,7 +50,7 @@ class BusyUser(Pipeline):
         return records
 
     def replay(self, how, time, session=None, conversation=None):
-        """Replay the state through `memory.replay`, or through the command with or without views."""
+        """Replay the state through `memory.replay` or the CLI, with or without views."""
         self.project()
         self.log.facts = self.facts_counted
         store = None if how == "command without views" else self.store
@@ -72,7 +72,7 @@ def list_kinds(state):
     ("names", "kinds"),
     [({"session": "small"}, ["session", *["event"] * 3]), ({"conversation": "small"}, ["message"] * 3)],
 )
-def test_the_cost_does_not_grow_with_the_users_other_data(how, is_past, names, kinds):
+def test_replay_cost_does_not_grow_with_the_users_unrelated_data(how, is_past, names, kinds):
     costs = []
     for others in (2, 20):
         user = BusyUser(others)
@@ -82,15 +82,15 @@ def test_the_cost_does_not_grow_with_the_users_other_data(how, is_past, names, k
     assert costs[1] <= 1.5 * costs[0]
 
 
-def test_an_unknown_name_is_answered_without_a_scan():
+def test_replaying_an_unknown_name_does_not_scan_the_log():
     user = BusyUser(20)
     assert not user.replay("call", None, session="typo", conversation="typo").rows
     assert user.records_read < 20
 
 
 @pytest.mark.parametrize("how", ["call", "command", "command without views"])
-def test_a_name_that_was_erased_and_used_again_shows_the_erasure(how, monkeypatch):
-    monkeypatch.setattr(user_slots, "MAX_FACTS", 10)  # The user has more facts, but only those in the answer count.
+def test_a_replay_lists_the_erasure_of_a_name_that_was_later_reused(how, monkeypatch):
+    monkeypatch.setattr(user_slots, "MAX_FACTS", 10)  # Only the replayed facts count towards the limit.
     user = BusyUser(2)
     user.add_session("other", 2)
 
@@ -104,14 +104,14 @@ def test_a_name_that_was_erased_and_used_again_shows_the_erasure(how, monkeypatc
 
 
 @pytest.mark.parametrize("how", ["call", "command", "command without views"])
-def test_a_session_that_was_deleted_since_is_still_replayed(how):
+def test_a_deleted_session_can_be_replayed_as_of_an_earlier_time(how):
     user = BusyUser(1)
     user.say(commands.hide("session", user.session))
     assert list_kinds(user.replay(how, user.moment, session="small")) == ["session", *["event"] * 3]
 
 
 @pytest.mark.parametrize("how", ["call", "command", "command without views"])
-def test_other_facts_of_the_slot_show_when_an_erased_event_was_written(how):
+def test_an_erased_events_timestamp_is_inferred_from_neighbouring_facts(how):
     user = BusyUser(20)
     user.add_session("small", 1)
     user.now += 2 * DAY  # An erasure keeps the timestamps of only the last day's facts.

@@ -35,7 +35,7 @@ pytestmark = pytest.mark.unit
 
 
 def compacted(story: Story) -> list[FactRecord]:
-    """Return the story's records, without the erased ones."""
+    """Return the log records that survive compaction."""
     gone = {(fact.stream, took.version) for fact, _ in story.log for took in getattr(fact.payload, "took", ())}
     return [record for fact, record in story.log if (fact.stream, fact.version) not in gone]
 
@@ -112,8 +112,8 @@ def test_each_credential_is_diffed_only_against_its_own_history() -> None:
     assert [c.field for c in entries[1].changes] == ["key", "public_key", "actor"]
 
 
-def test_an_owners_history_has_only_that_owners_streams() -> None:
-    """The owner of a stream that was erased completely is unknown, so that stream is only counted."""
+def test_an_owners_history_excludes_other_owners_streams() -> None:
+    """A fully erased stream has no known owner, so it is counted but not listed."""
     line = Pipeline()
     gone = line.say(add_memory("mine"), add_message("mine too"), add_memory("not mine", invoker="bob"), add_memory("x"))
     line.say(delete_memory(gone))

@@ -1,4 +1,4 @@
-"""Long audits and exports on a real folder: their memory, slow clients, and failures halfway."""
+"""Memory usage, slow clients and midway failures of large audits and exports on a real folder."""
 
 import json
 import shutil
@@ -80,7 +80,7 @@ def small_reads(monkeypatch):
 
 
 def assert_small_peak(work):
-    """Allow three attempts: the first imports modules, and the server's own checks of the log may disturb another."""
+    """Allow three attempts, because module imports and the server's background log checks can inflate the peak."""
     peaks = []
     while len(peaks) < 3 and min(peaks, default=DATA_BYTES) >= DATA_BYTES / 3:
         tracemalloc.start()
@@ -94,7 +94,7 @@ def assert_small_peak(work):
 
 @contextmanager
 def stall(client, path):
-    """Send a request, and read only the first bytes. The small buffer keeps the system from accepting the rest."""
+    """Send a request and read only the first bytes. A small receive buffer blocks the rest of the response."""
     with socket.socket() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         connection.connect(("127.0.0.1", urlsplit(str(client.base_url)).port))
@@ -140,7 +140,7 @@ class _Output:
         ("replay --user ann", True),
     ],
 )
-def test_a_command_prints_as_it_reads(data, command, is_terminal, monkeypatch):
+def test_an_audit_command_streams_its_output(data, command, is_terminal, monkeypatch):
     monkeypatch.setenv("COLUMNS", "1000")
 
     def print_answer():
@@ -161,7 +161,7 @@ def test_a_users_facts_are_exported_in_batches(data, tmp_path):
     assert_small_peak(export)
 
 
-def test_a_streamed_answer_is_one_document_and_ignores_a_limit(client):
+def test_a_streamed_history_is_one_json_document_and_ignores_the_limit_parameter(client):
     response = client.get(ROUTES["history of a user"] + "&limit=1")
     assert response.headers["transfer-encoding"] == "chunked"
     assert len(response.json()["entries"]) == 1 + SESSIONS * (1 + EVENTS)
@@ -171,7 +171,7 @@ def test_a_streamed_answer_is_one_document_and_ignores_a_limit(client):
 
 
 @pytest.mark.parametrize(("path", "headers"), REQUESTS)
-def test_a_response_that_fails_halfway_never_looks_complete(client, path, headers, monkeypatch, caplog):
+def test_a_response_that_fails_halfway_is_visibly_incomplete(client, path, headers, monkeypatch, caplog):
     owner, name = (PersonExporter, "_read_session") if "export" in path else (rereading.Rereader, "read")
     original = getattr(owner, name)
     calls = []
@@ -206,7 +206,7 @@ def test_a_failure_before_the_first_bytes_returns_an_error_status(client, monkey
     assert client.get(ROUTES["export"], headers=TEXT).status_code == 503
 
 
-def test_a_stalled_client_blocks_no_audit_and_gets_no_text_that_is_erased_meanwhile(data, tmp_path):
+def test_a_stalled_client_neither_blocks_audits_nor_receives_newly_erased_text(data, tmp_path):
     with (
         connect(data, tmp_path) as client,
         stall(client, ROUTES["history of a period"]) as history,
@@ -225,7 +225,7 @@ def test_a_stalled_client_blocks_no_audit_and_gets_no_text_that_is_erased_meanwh
 
 
 @pytest.mark.parametrize("route", ["history of a period", "export"])
-def test_a_disconnect_ends_the_reading_and_closes_the_log(client, route, monkeypatch):
+def test_a_client_disconnect_stops_the_read_and_closes_the_log(client, route, monkeypatch):
     closed_logs, closed_when_ended = [], []
     close, respond = SqliteLog.close, LongResponse.__call__
 
@@ -246,7 +246,7 @@ def test_a_disconnect_ends_the_reading_and_closes_the_log(client, route, monkeyp
     assert closed_when_ended == [1]
 
 
-def test_an_oversized_replay_raises_too_large_over_http(client, monkeypatch):
+def test_an_oversized_replay_is_rejected_as_too_large_over_http(client, monkeypatch):
     monkeypatch.setattr(user_slots, "MAX_MIB", 2)
     with Memory(str(client.base_url)) as memory:
         with pytest.raises(TooLarge, match="2 MiB"):

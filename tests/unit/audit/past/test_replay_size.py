@@ -16,7 +16,7 @@ from tests.support.sample_commands import add_event, expire
 pytestmark = pytest.mark.unit
 
 
-def test_erasures_count_only_towards_their_own_size_limit(monkeypatch):
+def test_erasures_have_a_separate_size_limit_in_a_replay(monkeypatch):
     pipeline = Pipeline()
     session = own_id(pipeline.decide(add_event(), "acme").facts[-1].stream)
     pipeline.say(*[add_event()] * 11)

@@ -16,7 +16,7 @@ LATER = "2100-01-01"
 
 
 def add_owner(line, slot):
-    """Give Ann a memory and a message with an agent that puts her into this slot. Return the query for them."""
+    """Add a memory and a message for Ann, using an agent that maps to `slot`. Return the audit query."""
     agents = (f"bot-{number}" for number in count())
     agent = next(agent for agent in agents if slot_of("acme", agent, "ann") == slot)
     line.say(commands.add_memory(agent=agent), commands.add_message("hello", agent=agent))
@@ -36,7 +36,7 @@ def replay_kinds(line, question):
     return sorted(row["kind"] for row in state["rows"])
 
 
-def test_a_replay_has_no_credentials_or_policy_of_the_tenant():
+def test_a_replay_excludes_the_tenants_credentials_and_retention_policy():
     line = Pipeline()
     line.say(commands.create_client(), commands.create_token(), commands.set_retention(message_days=5))
     question = add_owner(line, slot_of("acme"))
@@ -44,7 +44,7 @@ def test_a_replay_has_no_credentials_or_policy_of_the_tenant():
     assert replay_kinds(line, question) == ["memory", "message"]
 
 
-def test_a_replay_has_no_session_of_another_user():
+def test_a_replay_excludes_other_users_sessions():
     line = Pipeline()
     space, _ = add_session(line)
     question = add_owner(line, slot_in(space))

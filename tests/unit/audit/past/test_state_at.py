@@ -41,7 +41,6 @@ def then(line: Pipeline, about: AuditSubject, moment: Moment) -> PastState:
 
 
 def contents(found: PastState) -> list[Any]:
-    """Return the texts of the rows."""
     return [row.fields["content"] for row in found.rows]
 
 
@@ -86,7 +85,7 @@ def _kind(key: str) -> str:
 
 
 class _Cut:
-    """A log as it was when it ended at an offset, without what was erased since."""
+    """A log truncated at an offset, with later erasures applied."""
 
     def __init__(self, log: Any, end: int, erased: set[str]) -> None:
         self._log, self._end, self._erased = log, end, erased
@@ -101,11 +100,11 @@ class _Cut:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_the_state_at_a_position_equals_the_views_at_that_time(seed: int) -> None:
+def test_replaying_to_a_position_reproduces_the_views_at_that_time(seed: int) -> None:
     asyncio.run(_at_every_moment(seed))
 
 
-def test_the_state_before_an_update_has_the_old_text() -> None:
+def test_replaying_to_before_an_update_returns_the_old_text() -> None:
     line = Pipeline()
     memory = line.say(add_memory("likes tea"))
     line.say(update_memory(memory, content="likes coffee"))
@@ -119,8 +118,8 @@ def test_the_state_before_an_update_has_the_old_text() -> None:
     assert contents(then(line, about, Moment.parse(to_text(times[0])))) == ["likes tea"]
 
 
-def test_guarantee_7_what_was_erased_since_is_reported_as_erased() -> None:
-    """Over a compacted log: that it was there, who erased it and when; nothing of its text."""
+def test_guarantee_7_a_replay_reports_data_that_was_erased_later_as_erased() -> None:
+    """Even after compaction, the replay shows who erased the item and when, but none of its text."""
     line = Pipeline()
     kept = line.say(add_memory("kept"))
     gone = line.say(add_memory("a secret"))
@@ -139,7 +138,7 @@ def test_guarantee_7_what_was_erased_since_is_reported_as_erased() -> None:
     assert then(line, AuditSubject(tenant="acme"), Moment(time=NOON + 3_000)).lost == [], "it was erased by then"
 
 
-def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
+def test_guarantee_7_a_message_replay_lists_only_its_own_erasure_after_a_bulk_erasure() -> None:
     line = Pipeline()
     line.say(add_message("first"))
     second = line.say(add_message("second")).removeprefix("message/")

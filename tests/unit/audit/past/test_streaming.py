@@ -98,7 +98,7 @@ def test_the_batch_size_does_not_change_any_answer(seed, is_compacted, monkeypat
     asyncio.run(compare())
 
 
-def test_a_change_shows_the_value_that_a_much_earlier_fact_has_set(monkeypatch):
+def test_a_diff_shows_the_previous_value_even_if_it_was_set_in_an_earlier_batch(monkeypatch):
     use_tiny_batches(monkeypatch)
     line = Pipeline()
     memory = line.say(commands.add_memory("one", metadata={"a": 1}))
@@ -116,7 +116,7 @@ def test_a_change_shows_the_value_that_a_much_earlier_fact_has_set(monkeypatch):
 
 
 class Clinic(Pipeline):
-    """Ann's memories, messages and events. The text `w-first` is sent first in every answer."""
+    """Test data: Ann's memories, messages and events. Every response starts with the text `w-first`."""
 
     def __init__(self):
         super().__init__(2)
@@ -141,7 +141,7 @@ class Clinic(Pipeline):
             self.log.compact(partition)
 
     def read_around(self, read, after, interrupt):
-        """Read an answer up to a text, call `interrupt`, and return both parts."""
+        """Read a response up to the given text, call `interrupt`, and return both parts."""
         with asyncio.Runner() as runner:
             chunks = runner.run(start(self.services, *READS[read]))
 
@@ -173,7 +173,7 @@ def find_words(text):
 
 @pytest.mark.parametrize("erasure", ERASURES)
 @pytest.mark.parametrize("read", READS)
-def test_guarantee_7_text_that_is_erased_while_an_answer_is_sent_is_left_out(read, erasure, monkeypatch):
+def test_guarantee_7_a_streaming_response_omits_text_that_is_erased_midway(read, erasure, monkeypatch):
     use_tiny_batches(monkeypatch)
     make_command, erased_words = ERASURES[erasure]
     for is_finished in (False, True):
@@ -212,7 +212,7 @@ def test_an_export_stops_sending_an_item_that_is_erased_midway(read, after, eras
     assert read != "export" or json.loads(answer)["user"] == "ann"
 
 
-def test_an_export_has_the_earlier_value_of_an_event_that_is_updated_meanwhile(monkeypatch):
+def test_an_export_includes_both_versions_of_an_event_that_is_updated_midway(monkeypatch):
     use_tiny_batches(monkeypatch)
     clinic = Clinic()
 
@@ -225,14 +225,14 @@ def test_an_export_has_the_earlier_value_of_an_event_that_is_updated_meanwhile(m
 
 
 @pytest.mark.parametrize("read", ["history of a period", "state of the tenant", "replay"])
-def test_a_fact_that_disappears_without_an_erasure_fails_the_answer(read, monkeypatch):
+def test_a_read_fails_if_a_fact_disappears_without_an_erasure(read, monkeypatch):
     use_tiny_batches(monkeypatch)
     clinic = Clinic()
     with pytest.raises(Unavailable, match="disappeared"):
         clinic.read_around(read, "w-first", lambda: [clinic.log.lose(partition, 0) for partition in range(2)])
 
 
-def test_an_export_of_many_sessions_lets_other_requests_run(monkeypatch):
+def test_a_large_export_does_not_block_other_requests(monkeypatch):
     """Like SQLite, the store in this test never yields by itself."""
     line = Pipeline()
     line.say(*(commands.add_event(f"run-{number}", "ann") for number in range(60)))

@@ -36,7 +36,7 @@ LATER = "2100-01-01"
 
 
 class Shop(Pipeline):
-    """Data of Ann's in every possible place, mixed with other users' data. Each text starts with `w-`."""
+    """Test data of every kind for Ann, mixed with other users' data. Each text starts with `w-`."""
 
     def __init__(self, partitions=4):
         super().__init__(partitions)
@@ -145,7 +145,7 @@ def test_a_replay_equals_the_export_made_at_that_time():
         (lambda shop: commands.erase("space", shop.space), {"session", "asked", "reply", "guest"}),
     ],
 )
-def test_guarantee_7_an_audit_of_a_user_shows_nothing_that_is_being_erased(erase, gone, tmp_path):
+def test_guarantee_7_a_user_audit_hides_data_that_is_being_erased(erase, gone, tmp_path):
     shop = Shop()
     before, expected = to_text(shop.now + 500), read_own_copy(shop) - gone
     shop.say(erase(shop))
@@ -172,7 +172,7 @@ def test_every_event_is_listed_as_erased_at_each_step_of_its_erasure():
     assert set(counts) == {(0, 3)}
 
 
-def test_only_the_scan_finds_a_users_last_event_after_it_got_another_emitter():
+def test_finding_a_users_last_event_requires_a_scan_after_its_emitter_changes():
     shop = Shop()
     shop.say(append_events(shop.space, shop.foreign, event("w-visit", kind="human", by="cy")))
     before = to_text(shop.now + 500)
@@ -184,7 +184,7 @@ def test_only_the_scan_finds_a_users_last_event_after_it_got_another_emitter():
     assert not replay_by_views(shop, "cy", before).events
 
 
-def test_guarantee_7_an_erasure_between_two_passes_hides_its_data():
+def test_guarantee_7_a_replay_hides_data_that_is_erased_between_its_two_passes():
     shop = Shop(1)
     user = UserFacts("acme", "ann")
     asyncio.run(user.find_streams(shop.log, [0]))
@@ -195,7 +195,7 @@ def test_guarantee_7_an_erasure_between_two_passes_hides_its_data():
     )
 
 
-def test_the_routes_list_an_erased_memory_with_or_without_its_agent():
+def test_the_audit_routes_list_an_erased_memory_with_or_without_an_agent_filter():
     shop = Shop()
     others = shop.say(add_memory(invoker="bob"))
     before = to_text(shop.now + 500)
@@ -210,7 +210,7 @@ def test_the_routes_list_an_erased_memory_with_or_without_its_agent():
     assert served(shop, roles=()).sap("GET", "/audit/history?invokerID=ann").status_code == 403
 
 
-def test_guarantee_7_an_export_leaves_out_what_is_erased_while_it_is_written(tmp_path, monkeypatch):
+def test_guarantee_7_an_export_omits_data_that_is_erased_while_it_runs(tmp_path, monkeypatch):
     shop = Shop(1)
     expected = read_own_copy(shop) - {"memory", "chat", "session", "asked", "reply", "guest"}
     erasures = [commands.erase_owner(), commands.erase("space", shop.space)]
@@ -238,8 +238,8 @@ def test_an_altered_fact_is_not_exported(tmp_path, monkeypatch):
         export(shop, tmp_path)
 
 
-def test_memory_does_not_grow_with_other_users_data(tmp_path, monkeypatch):
-    """The others have memories, erasures, and sessions in the same space."""
+def test_audit_memory_usage_does_not_grow_with_other_users_data(tmp_path, monkeypatch):
+    """The other users have memories, erasures, and sessions in the same space."""
     monkeypatch.setattr("mnemolog.audit.log_reader._PAGE_FACTS", 10)
     shop = Shop(1)
 

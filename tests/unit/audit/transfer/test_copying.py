@@ -27,12 +27,11 @@ pytestmark = pytest.mark.unit
 
 
 def fresh(partitions: int) -> MemoryLog:
-    """Return an empty log with a clock of its own."""
+    """Return an empty log with its own clock."""
     return MemoryLog(lambda: 2 * NOON, partitions=partitions)
 
 
 async def facts(log: MemoryLog, partitions: int) -> dict[str, bytes]:
-    """Return all facts that are not erased."""
     found: dict[str, bytes | None] = {}
     for partition in range(partitions):
         async for page in pages(log, partition):
@@ -82,7 +81,7 @@ def test_moving_a_log_preserves_its_facts_and_heads(seed: int, partitions: int) 
 
 
 @pytest.mark.parametrize("nulls", [False, True])
-def test_a_compacted_log_is_moved_completely(nulls: bool) -> None:
+def test_moving_a_compacted_log_copies_all_remaining_facts(nulls: bool) -> None:
     """Erased facts are not counted, whether or not their tombstones are still in the log."""
 
     async def story() -> None:

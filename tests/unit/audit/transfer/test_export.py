@@ -97,7 +97,7 @@ async def more(told: Told, log: Any, partitions: int) -> int:
 
 
 class Dying:
-    """A log whose process dies after some commits."""
+    """A log that simulates a crash after a number of commits."""
 
     def __init__(self, log: Any, commits: int) -> None:
         self._log, self._left = log, commits
@@ -122,7 +122,7 @@ def test_an_interrupted_import_can_be_resumed(tmp_path: Path, monkeypatch: pytes
         log = MemoryLog(lambda: NOON, partitions=2)
         await import_facts(counter := Dying(MemoryLog(lambda: NOON, partitions=2), 1_000), 2, tmp_path / "a")
         all_commits = 1_000 - counter._left
-        for commits in (2, 1, all_commits - 4):  # The third attempt dies at the last commit.
+        for commits in (2, 1, all_commits - 4):  # The third attempt crashes at the last commit.
             with pytest.raises(Fenced):
                 await import_facts(Dying(log, commits), 2, tmp_path / "a")
         with pytest.raises(Corrupt, match="not the log that these facts came from"):

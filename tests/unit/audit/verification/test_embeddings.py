@@ -54,7 +54,7 @@ def blur(vectors, distance):
 
 
 @pytest.mark.parametrize("precision", PRECISIONS)
-def test_swapped_vectors_are_noticed_even_of_nearly_equal_texts(embedders, vectors, precision):
+def test_swapped_vectors_are_detected_even_for_nearly_identical_texts(embedders, vectors, precision):
     stored = vectors[precision]
     assert stored[0] @ stored[1] > LEAST_COSINE_ACROSS_PRECISIONS
     assert find_wrong(embedders, stored) == []
@@ -62,14 +62,14 @@ def test_swapped_vectors_are_noticed_even_of_nearly_equal_texts(embedders, vecto
     assert find_wrong(embedders, stored[[0, 1, 3, 2]]) == [2, 3]
 
 
-def test_the_rounding_of_another_processor_is_accepted_and_another_model_is_not(embedders, vectors):
+def test_rounding_differences_are_tolerated_but_vectors_from_another_model_are_not(embedders, vectors):
     assert find_wrong(embedders, blur(vectors["int8"], 0.1)) == []
     assert find_wrong(embedders, blur(vectors["float32"], 0.3)) == [0, 1, 2, 3]
     assert find_wrong(embedders, HashingEmbedder().embed(TEXTS)) == [0, 1, 2, 3]
     assert find_wrong(embedders, vectors["int8"] * np.nan) == [0, 1, 2, 3]
 
 
-def test_a_model_with_one_precision_must_give_equal_vectors():
+def test_vectors_must_match_exactly_if_the_model_has_only_one_precision():
     embedder = HashingEmbedder()
     embedders = embedder.embed, defer_other_precision(Settings(model="hashing"), embedder)
     assert find_wrong(embedders, blur(np.array(embedder.embed(TEXTS)), 0.1)) == [0, 1, 2, 3]

@@ -20,7 +20,7 @@ VECTOR = ExpectedVector(1, Scope("acme", "assistant", "ann"), "Likes tea.", offs
 MEMORIES = {0: Memories({"kept": VECTOR}, {"erased": 7}, 20, {}), 1: Memories({}, {}, 5, {})}
 
 
-def test_the_wait_ends_once_the_index_has_passed_the_last_removal(monkeypatch):
+def test_the_audit_stops_waiting_once_the_index_has_processed_the_last_removal(monkeypatch):
     monkeypatch.setattr(lag, "_POLL_SECONDS", 0)
     offsets = iter([None, 4, 7, 8, 20])
 

@@ -51,7 +51,7 @@ def overlook(pipeline, command):
 
 @pytest.mark.parametrize("evidence", ["command", "fact"])
 def test_guarantee_7_data_missed_by_an_owners_erasure_is_reported_until_it_is_erased(evidence, monkeypatch):
-    """The owner is known from the erasure's command after compaction, and from its first fact before."""
+    """The owner is identified by its first fact or, after compaction, by the erase command."""
     monkeypatch.setattr("tests.support.doubles.log._forgotten", lambda commands, _: commands)  # as on Kafka
     pipeline = Pipeline()
     pipeline.say(add_memory("first"))
@@ -72,7 +72,7 @@ def test_guarantee_7_data_missed_by_an_owners_erasure_is_reported_until_it_is_er
 
 
 def test_guarantee_7_a_session_missed_by_a_spaces_erasure_is_reported():
-    """The sequencer believed that the space was empty."""
+    """Simulate a sequencer that wrongly treats the space as empty."""
     pipeline = Pipeline()
     space = pipeline.say(create_space())
     session = overlook(pipeline, create_session(space))

@@ -72,7 +72,7 @@ def test_the_routes_apply_a_filter_or_reject_it(data, events):
             assert client.get(unsupported).status_code in {400, 422}, unsupported
 
 
-def test_a_session_is_replayed_by_name_and_an_unknown_id_is_called_unknown(run, events):
+def test_replay_accepts_a_session_name_and_reports_unknown_sessions(run, events):
     rows = read_json(run, "replay", "--user", "ann", "--session", "run")
     assert [row["type"] for row in rows if row["kind"] == "event"] == ["early", "late"]
 
@@ -83,7 +83,7 @@ def test_a_session_is_replayed_by_name_and_an_unknown_id_is_called_unknown(run, 
         assert "is unknown" in run("audit", "replay", *arguments, "--json").err
 
 
-def test_a_replay_by_name_lists_only_erasures_that_could_belong_to_it(data, events):
+def test_a_replay_by_name_omits_unrelated_erasures(data, events):
     with Memory(data, model="hashing") as memory:
         chat = memory.conversation("run", user="ann")
         secret = chat.add("user", "My PIN is 1234.")
@@ -113,7 +113,7 @@ def test_show_and_export_warn_that_an_agents_events_are_left_out(run, tmp_path):
 
 
 @pytest.mark.usefixtures("events")
-def test_the_verifier_counts_the_versions_that_a_partial_export_lacks(run, tmp_path):
+def test_the_verifier_counts_the_versions_missing_from_a_partial_export(run, tmp_path):
     folder = tmp_path / "export"
     run("audit", "export", str(folder), "--user", "ann")
     assert "0 versions missing" in verifier.check_export(folder, [])

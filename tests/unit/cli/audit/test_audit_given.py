@@ -48,7 +48,7 @@ def test_a_call_and_its_sources_are_printed_in_full_with_their_original_texts(ru
     assert [item["text"] for item in record["items"]] == [RULE, None, "It came broken."]
 
 
-def test_a_missing_record_an_empty_record_and_a_missing_message_are_distinguished(run, data):
+def test_audit_given_distinguishes_unrecorded_sources_empty_sources_and_unknown_messages(run, data):
     unrecorded, empty = (store(data, add_message(role="ASSISTANT", **fields)) for fields in ({}, {"given": []}))
 
     assert run("audit", "given", empty).out.endswith("was given nothing\n")

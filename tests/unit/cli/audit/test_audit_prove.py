@@ -45,12 +45,11 @@ def prove(run: Run, tmp_path: Path) -> Prove:
 
 
 def subjects(data: Path) -> list[str]:
-    """Return the subjects of the folder's facts."""
     return [record.headers["ce_subject"] for record in facts(data) if record.value and "ce_subject" in record.headers]
 
 
 def test_guarantee_7_no_erasure_is_proved_for_a_message_that_still_exists(run: Run, data: Path, prove: Prove) -> None:
-    """The same applies to its group, which shares the id of its first message."""
+    """The message's group, which shares the first message's id, cannot be proved erased either."""
     for text in ("hello", "my PIN is 4711"):
         bring(data, add_message(text))
         run("clients", "create", "--tenant", "acme")

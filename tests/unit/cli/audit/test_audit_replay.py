@@ -57,7 +57,7 @@ def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: P
     assert "invoker eve" not in usage
 
 
-def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None:
+def test_replay_requires_a_valid_time_and_exactly_one_subject(run: Run, data: Path) -> None:
     bring(data, add_memory())
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err
     assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2
@@ -68,7 +68,7 @@ def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None
 
 
 @pytest.mark.parametrize("command", [("replay", "--as-of", "2100-01-01"), ("show",)], ids=["replay", "show"])
-def test_an_item_is_found_in_its_own_tenant_and_in_no_other(run, data, command):
+def test_an_item_is_found_only_in_its_own_tenant(run, data, command):
     bring(data, add_memory("oolong"))
     run("clients", "create", "--tenant", "other")
     headers = facts(data)[0].headers

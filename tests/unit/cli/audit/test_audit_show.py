@@ -25,7 +25,7 @@ def memory(run: Run, data: Path) -> str:
     return memory
 
 
-def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
+def test_audit_show_accepts_a_stream_name_or_id(run: Run, memory: str) -> None:
     said = run("audit", "show", memory)
     assert said.code == 0
     assert f"acme/memory/{memory}@0  memory-added  by client/sb (command command-0)" in said.out
@@ -34,7 +34,7 @@ def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
     assert run("audit", "show", memory[:-1] + "x") == (1, "", "the log has no matching facts\n")
 
 
-def test_a_tenant_option_limits_an_id_to_that_tenant(run: Run, memory: str) -> None:
+def test_the_tenant_option_restricts_an_id_lookup_to_that_tenant(run: Run, memory: str) -> None:
     run("clients", "create", "--tenant", "other")
     assert run("audit", "show", memory, "--tenant", "acme") == run("audit", "show", memory)
     for name in (memory, f"acme/memory/{memory}"):

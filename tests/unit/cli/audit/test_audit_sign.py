@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def memory(run: Run, data: Path) -> str:
-    """Store two memories, and return the id of the first."""
+    """Store two memories, and return the first one's id."""
     for text in ("a secret", "another"):
         bring(data, add_memory(text))
     run("clients", "create", "--tenant", "acme")
@@ -113,7 +113,7 @@ def endpoint() -> Iterator[Endpoint]:
     server.server_close()
 
 
-def test_an_endpoint_gets_every_head_in_order_including_those_it_missed(
+def test_signed_heads_are_delivered_in_order_including_previously_missed_ones(
     run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...], endpoint: Endpoint
 ) -> None:
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
@@ -127,15 +127,15 @@ def test_an_endpoint_gets_every_head_in_order_including_those_it_missed(
     assert "must contain http" in run("audit", "sign", *signer, "--also", "ftp://x").err
 
 
-def test_an_endpoint_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
-    """Up to 0.3.0, a crash or a full disk could leave the file empty."""
+def test_all_heads_are_resent_if_the_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
+    """Up to 0.3.0, a crash or a full disk could leave the progress file empty."""
     endpoint.status = 200
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
     run("audit", "sign", *signer, *also)
     (progress_file,) = (tmp_path / "heads").glob("sent-*")
     progress_file.write_bytes(b"")
     truncated_file = identify_file(progress_file)
-    with progress_file.open("rb"):  # While the file is open, its inode is not reused.
+    with progress_file.open("rb"):  # Keep the file open so that its inode is not reused.
         assert run("audit", "sign", *signer, *also).code == 0
         assert identify_file(progress_file) != truncated_file
     first, second = verifier.read_heads(tmp_path / "heads")
@@ -151,7 +151,7 @@ def test_the_error_names_a_path_that_cannot_be_created(run, tmp_path, memory, si
     assert said.err.startswith(f"mnemolog: {tmp_path / path}: ")
 
 
-def test_guarantee_7_a_receipt_verifies_only_when_nothing_of_the_erased_item_is_left(
+def test_guarantee_7_a_receipt_verifies_only_after_the_item_is_fully_erased(
     capsys, run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
     run("audit", "sign", *signer)
@@ -176,7 +176,7 @@ def test_guarantee_7_a_receipt_verifies_only_when_nothing_of_the_erased_item_is_
     assert verifier.main(["receipt", str(file), *trust]) == 1
 
 
-def test_an_auditor_needs_a_key_and_a_folder(run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...]) -> None:
+def test_signing_requires_a_key_and_a_folder(run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...]) -> None:
     assert "MNEMOLOG_AUDIT_KEY" in run("audit", "sign", *signer[2:]).err
     assert "MNEMOLOG_AUDIT_HEADS" in run("audit", "sign", *signer[:2]).err
     (tmp_path / "audit.key").write_text("no key")

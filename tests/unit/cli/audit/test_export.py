@@ -62,7 +62,6 @@ def test_an_export_can_be_filtered_by_owner_stream_and_time(run: Run, tmp_path: 
 def test_the_import_of_shared_memories_says_that_sharing_is_off(
     run: Run, data: Path, tmp_path: Path, memory: str
 ) -> None:
-    """An export does not include settings."""
     run("audit", "export", str(tmp_path / "personal"))
     bring(data, add_memory("Lunch is at noon.", invoker=SHARED))
     run("clients", "create", "--tenant", "acme", "--id", "shop")

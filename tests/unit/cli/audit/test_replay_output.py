@@ -109,7 +109,7 @@ def test_terminal_output_marks_changed_and_erased_events(read):
     assert "session job, event 1, by anonymous" in read(*replay, "--as-of", submitted)
 
 
-def test_a_replay_of_one_agent_says_that_it_has_no_events(run):
+def test_a_replay_for_one_agent_warns_that_events_are_omitted(run):
     assert "omit it to see events" in run("audit", "replay", "--user", "eve", "--agent", "coder").err
 
 

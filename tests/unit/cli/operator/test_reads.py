@@ -88,7 +88,7 @@ def test_each_command_that_shows_or_copies_texts_leaves_a_record(run, data, memo
     assert unrecorded == []
 
 
-def test_reading_the_usage_log_is_recorded_for_each_tenant_shown_even_with_a_holder(run, data, memory_id):
+def test_reading_the_usage_log_adds_a_record_for_each_tenant_shown(run, data, memory_id):
     with Memory(data, tenant="bolt", settings={"usage": "queries"}) as memory:
         memory.add("Bob likes rum.", user="bob")
         assert run("audit", "show", memory_id).code == 0

@@ -103,7 +103,7 @@ def test_an_unfinished_line_is_not_overwritten(terminal, monkeypatch):
         until(lambda: screen.list_lines() == ["checking... ok", ""])
 
 
-def test_nothing_is_shown_while_a_person_types(terminal, monkeypatch):
+def test_the_status_line_is_hidden_while_the_user_types(terminal, monkeypatch):
     with terminal() as screen, show_activity(), ThreadPoolExecutor(1) as background:
         status = sys.stdin.buffer._status
         typed = background.submit(sys.stdin.buffer.read)
@@ -119,7 +119,7 @@ def test_nothing_is_shown_while_a_person_types(terminal, monkeypatch):
         screen.wait_for(WORKING, shown + 1)
 
 
-def test_the_status_line_fills_the_wait_before_and_after_a_progress_bar(terminal):
+def test_the_status_line_appears_before_and_after_a_progress_bar(terminal):
     with terminal() as screen, show_activity():
         with ProgressBar() as bar:
             screen.wait_for(WORKING, 2)
@@ -137,7 +137,7 @@ def test_piped_output_is_unchanged(terminal):
         assert received.read() == "café\n".encode()
 
 
-def test_without_a_terminal_the_streams_are_left_alone():
+def test_output_streams_are_unchanged_without_a_terminal():
     streams = sys.stdin, sys.stdout, sys.stderr
     with show_activity():
         assert (sys.stdin, sys.stdout, sys.stderr) == streams

@@ -30,7 +30,7 @@ OBEYED = set("\x9b\x7f\u202e\u2066\u200f\x1b\u2028")
     ],
 )
 def test_no_command_prints_raw_control_characters(run: Run, data: Path, command: tuple[str, ...]) -> None:
-    """C1 controls, DEL and bidirectional marks are escaped. JSON output keeps its meaning."""
+    """C1 controls, DEL and bidirectional marks are escaped without changing the meaning of JSON output."""
     bring(data, sample_commands.add_memory(HOSTILE, invoker=HOSTILE))
     decided(run)
     said = run(*command)

@@ -22,7 +22,7 @@ def test_a_long_text_is_wrapped_within_the_last_column(text, capsys, monkeypatch
     assert " ".join(line[6:text_start] for line in lines).split() == ["a", "place", "with", "a", "very", "long", "name"]
 
 
-def test_the_heading_is_printed_once_and_only_with_a_row(capsys):
+def test_the_table_heading_is_printed_once_and_omitted_for_an_empty_table(capsys):
     table = GrowingTable(["Who", "Text"])
     for rows in ([], [("ann", "Hi")], [("a longer name", "Ho")]):
         table.print(rows)

@@ -1,4 +1,4 @@
-"""JSON Lines as saved by people, editors and spreadsheets give the same objects, or a single clear error."""
+"""JSON Lines files from editors and spreadsheets parse to the same objects, or fail with one clear error."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_every_file_layout_gives_the_same_objects(saved: Callable[[list[str]], s
 
 
 def test_an_object_may_continue_on_a_line_that_starts_with_a_brace() -> None:
-    """An export of two memories, one per line, is a single object."""
+    """A single JSON object may span several lines."""
     (one,) = read('{"results": [{"id": 1},\n{"id": 2}]}')
     assert one.value == {"results": [{"id": 1}, {"id": 2}]}
 
@@ -67,7 +67,7 @@ def test_an_error_in_an_array_is_reported_once_and_rejects_the_whole_file() -> N
     assert "unterminated array" in read('[\n{"a": 1}')[0].why
 
 
-def test_random_input_gives_only_objects_or_error_reasons() -> None:
+def test_random_input_yields_either_objects_or_errors() -> None:
     chance = random.Random(5)
     pieces = [*"[]{},:\n\"'#/\\ ", "null", "1e999", "NaN", '"a"', '{"a":1}', "\ud800", "[" * 300]
     for _ in range(3_000):

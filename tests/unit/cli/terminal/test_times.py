@@ -38,7 +38,7 @@ def read(text: str, *, until: bool = False, zone: ZoneInfo = BERLIN) -> str:
         ("2026-12-16 UTC", "2026-12-16T00:00:00", "2026-12-16T23:59:59"),
     ],
 )
-def test_a_date_means_its_end_for_until_and_its_start_otherwise(text: str, since: str, until: str) -> None:
+def test_a_date_means_end_of_day_for_until_and_start_of_day_otherwise(text: str, since: str, until: str) -> None:
     assert (read(text), read(text, until=True)) == (since, until)
 
 
@@ -88,7 +88,7 @@ def test_daylight_saving_gaps_and_overlaps_are_resolved() -> None:
     assert read("2026-10-25 02:30", until=True) == "2026-10-25T01:30:00"
     assert (read("2026-03-29"), read("2026-03-29", until=True)) == ("2026-03-28T23:00:00", "2026-03-29T21:59:59")
     assert (read("2026-10-25"), read("2026-10-25", until=True)) == ("2026-10-24T22:00:00", "2026-10-25T22:59:59")
-    beirut = ZoneInfo("Asia/Beirut")  # its clocks change at midnight
+    beirut = ZoneInfo("Asia/Beirut")  # Beirut's clocks change at midnight
     assert read("2026-03-29", zone=beirut) == "2026-03-28T22:00:00"
     assert read("2026-03-28", until=True, zone=beirut) == "2026-03-28T21:59:59"
 
@@ -139,6 +139,6 @@ def test_random_text_is_parsed_as_a_time_or_rejected() -> None:
     assert 0 < refused < 5_000
 
 
-def test_an_unknown_time_zone_is_named_as_the_cause(run):
+def test_the_error_message_names_an_unknown_time_zone(run):
     refused = run("audit", "usage", "--since", "yesterday Europe/Atlantis")
     assert (refused.code, "unknown time zone 'Europe/Atlantis'" in refused.err) == (2, True)

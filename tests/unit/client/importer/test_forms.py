@@ -1,4 +1,4 @@
-"""A shared row keeps its subject. A file imported by an earlier release keeps its form until the user upgrades it."""
+"""Imported table rows keep their subject, and old imports keep their format until the user upgrades them."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def memory():
 
 
 class Site:
-    """A folder that is shared with an agent of its own."""
+    """A folder of documents, imported as shared knowledge for its own agent."""
 
     def __init__(self, memory, folder):
         self.memory = memory
@@ -82,7 +82,7 @@ def site(memory, tmp_path):
         ("Title,Content,Author\nDogs,Yes.,Ann\nCats,No.,Bob\nPool,No.,", ["Cats: No.", "Dogs: Yes.", "Pool: No."]),
     ],
 )
-def test_a_row_begins_with_the_short_cells_before_its_text(site, table, texts):
+def test_an_imported_row_is_prefixed_with_its_short_cells(site, table, texts):
     report = site.share("faq.csv", table)
     assert site.list_texts() == texts
     assert (report.problems, report.notices, report.ignored_files) == ([], [], [])
@@ -94,7 +94,7 @@ def test_long_cells_become_metadata_but_still_distinguish_their_rows(site):
     assert site.list_texts(where={"state": "Ohio"}) == ["State: Ohio: Yes."] * 2
 
 
-def test_a_new_answer_replaces_only_the_row_of_its_subject(site):
+def test_a_changed_answer_replaces_only_the_row_with_the_same_subject(site):
     site.share("faq.csv", "Country,Text\nPeru,Yes.\nChile,Yes.")
     site.memory.update(site.find("Peru").id, pinned=True)
     site.share("faq.csv", "Country,Text\nPeru,No.\nChile,Yes.")
@@ -102,7 +102,7 @@ def test_a_new_answer_replaces_only_the_row_of_its_subject(site):
     assert site.list_texts(pinned=True) == ["Country: Peru: No."]
 
 
-def test_a_row_of_a_category_is_replaced_only_by_its_rewording(site):
+def test_a_row_in_a_category_is_replaced_only_by_a_reworded_version(site):
     site.share("faq.csv", "Topic,Text\nHR,Lunch is at noon.\nHR,Dogs may come.")
     site.share("faq.csv", "Topic,Text\nHR,Lunch is at one.")
     assert site.list_texts() == ["Topic: HR: Dogs may come.", "Topic: HR: Lunch is at one."]
@@ -121,7 +121,7 @@ def test_a_memory_export_with_an_author_column_is_still_imported_as_personal(tmp
     assert [item.text for item in read_exports([tmp_path])] == ["I run"]
 
 
-def test_the_dry_run_names_the_shared_columns_and_no_user_gets_what_other_authors_wrote(tmp_path, capsys):
+def test_a_dry_run_lists_the_shared_columns_and_a_personal_import_rejects_other_authors(tmp_path, capsys):
     (tmp_path / "faq.csv").write_text("Name,Content,Author\nDogs?,Yes.,Bob")
     command = ["import", str(tmp_path / "faq.csv"), "--dry-run", "--data", str(tmp_path / "data"), "--user"]
     assert main([*command, SHARED]) == 0
@@ -130,7 +130,7 @@ def test_the_dry_run_names_the_shared_columns_and_no_user_gets_what_other_author
 
 
 @pytest.mark.parametrize("name", ["faq.csv", "renamed.csv"])
-def test_an_earlier_table_shares_no_new_column_until_asked(site, name):
+def test_a_previously_imported_table_shares_new_columns_only_on_request(site, name):
     site.add_table_of_0_7([("Peru", "Dogs?", "Yes."), ("Peru", "Cats?", "No."), ("Peru", "Bar?", "At six.")])
     site.memory.update(site.find("Dogs").id, pinned=True)
     site.memory.retire(site.find("Cats").id)
@@ -147,7 +147,7 @@ def test_an_earlier_table_shares_no_new_column_until_asked(site, name):
 
 
 @pytest.mark.parametrize("name", ["Pay", "Renamed"])
-def test_a_page_from_an_earlier_release_keeps_its_form_until_the_new_form_is_requested(site, name):
+def test_a_page_imported_by_an_older_release_keeps_its_format_until_upgraded(site, name):
     site.add_page_of_0_7("Pay", ["It is monthly.", "Fax us.", "Ask Bob."])
     site.memory.update(site.find("monthly").id, pinned=True)
     site.memory.retire(site.find("Fax").id)
@@ -164,7 +164,7 @@ def test_a_page_from_an_earlier_release_keeps_its_form_until_the_new_form_is_req
 
 
 def write_paragraphs(*words):
-    """Return a page of which two paragraphs fit into one unit, and three do not."""
+    """Return a page whose paragraphs are sized so that exactly two fit into one unit."""
     return "\n\n".join(f"{word} " * 70 + f"{word}." for word in words)
 
 
@@ -187,7 +187,7 @@ def test_a_retired_part_stays_retired_when_a_neighbour_changes(site):
     assert site.find("fish").text.startswith("Pets: (incomplete: part of a section)\nfish")
 
 
-def test_a_paragraph_that_joins_a_retired_one_stays_shared(site):
+def test_a_paragraph_stays_shared_when_it_is_merged_with_a_retired_one(site):
     site.share("Pets.md", write_paragraphs("dogs", "cats", "mice"))
     site.memory.retire(site.find("dogs").id)
     site.share("Pets.md", write_paragraphs("cats", "mice"))
@@ -208,7 +208,7 @@ def test_restoring_a_retired_section_shares_its_present_text(site):
     assert site.list_texts() == ["Pets: Dogs pay 5.\n\nCats pay 4."]
 
 
-def test_a_corrected_paragraph_does_not_return_with_a_changed_neighbour(site):
+def test_editing_a_neighbour_does_not_restore_the_old_text_of_a_corrected_paragraph(site):
     site.share("Pets.md", "Dogs pay 5.\n\nCats pay 3.")
     corrected = site.memory.update(site.find("Dogs").id, text="Pets: Dogs pay 6.\n\nCats pay 3.")
     site.share("Pets.md", "Dogs pay 5.\n\nCats pay 4.")

@@ -52,7 +52,7 @@ def test_a_page_is_split_into_self_contained_passages(page, units):
     assert [unit.text for unit in parse_page(page.split("\n"), by_paragraph=True).units] == units
 
 
-def test_each_part_of_a_long_list_has_its_introduction_and_says_that_it_is_incomplete():
+def test_each_part_of_a_long_list_repeats_the_introduction_and_is_marked_incomplete():
     items = [f"{number}. Check the seal of crate {number} and sign for it." for number in range(1, 81)]
     parts = [part.split("\n") for part in read("\n".join(["Before shipping:", *items]))]
     assert [part[:2] for part in parts] == [[f"(incomplete: part {n} of 3)", "Before shipping:"] for n in (1, 2, 3)]
@@ -90,7 +90,7 @@ def find(memory, words):
     return entry
 
 
-def test_a_context_has_a_whole_list_and_a_row_with_its_columns_but_personal_notes_stay_apart(memory, tmp_path):
+def test_shared_lists_and_table_rows_are_recalled_intact_but_personal_notes_are_split(memory, tmp_path):
     share(memory, tmp_path, shop=PAGE)
     memory.wait_indexed(user=SHARED)
     assert " ".join(CONDITIONS.split()) in memory.context("When is a refund paid?", user="ann").text
@@ -128,7 +128,7 @@ def test_a_pin_moves_with_its_edited_rule_as_the_dry_run_predicts(memory, tmp_pa
     assert list_texts(memory) == list_texts(memory, pinned=True) == [REFUND.format(500)]
 
 
-def test_the_pin_of_a_removed_row_does_not_move_to_another_row_that_has_changed(memory, tmp_path):
+def test_the_pin_of_a_removed_row_is_not_moved_to_a_different_row(memory, tmp_path):
     header = "| City | Hotel per night | Meals per day |\n|---|---|---|\n"
     share(memory, tmp_path, limits=f"{header}| Oslo | 190 | 44 |\n| Rome | 150 | 38 |")
     memory.update(find(memory, "Oslo").id, pinned=True)
@@ -157,7 +157,7 @@ def test_an_interrupted_import_loses_no_pin(memory, tmp_path, monkeypatch, call)
 
 
 @pytest.mark.parametrize("keeps_metadata", [True, False])
-def test_a_tagged_rule_is_retired_and_a_corrected_one_is_reported(memory, tmp_path, keeps_metadata):
+def test_reimport_retires_a_tagged_rule_and_reports_a_manually_corrected_one(memory, tmp_path, keeps_metadata):
     share(memory, tmp_path, shop=REFUND.format(500), office=LUNCH)
     rule = find(memory, "500")
     memory.update(rule.id, metadata={**(rule.metadata if keeps_metadata else {}), "team": "sales"})
@@ -200,7 +200,7 @@ def test_notes_from_another_checkout_are_reported_but_not_retired(memory, tmp_pa
     assert (report.retired, "shop (1)" in report.notices[0], "parking (1)" in report.notices[0]) == (0, True, True)
 
 
-def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_path):
+def test_the_first_import_after_an_upgrade_reports_what_it_replaces(memory, tmp_path):
     share_as_released(memory, tmp_path, office=LUNCH, shop=CONDITIONS, leave="---\ntitle: UK\n---\nYou get 30 days.")
     memory.update(find(memory, "Lunch").id, pinned=True)
     memory.update(find(memory, "order").id, pinned=True)
@@ -222,7 +222,7 @@ def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_pat
     assert (again.new_memories, again.retired, again.kept, len(again.notices)) == (0, 0, 1, 1)
 
 
-def test_a_retired_item_of_an_early_release_does_not_return_within_its_list(memory, tmp_path):
+def test_reimporting_a_list_does_not_restore_an_item_retired_under_an_older_release(memory, tmp_path):
     share_as_released(memory, tmp_path, shop=CONDITIONS)
     memory.retire(find(memory, "photo").id)
     before = list_texts(memory)
@@ -236,7 +236,7 @@ def test_a_retired_item_of_an_early_release_does_not_return_within_its_list(memo
     assert list_texts(memory) == [without_photo]
 
 
-def test_the_import_warns_of_a_pinned_list_that_a_context_leaves_out(memory, tmp_path):
+def test_the_import_warns_if_a_pinned_list_would_be_left_out_of_the_context(memory, tmp_path):
     steps = [f"- Check the seal of crate {number} and sign for it." for number in range(24)]
     share(memory, tmp_path, shop="\n".join(steps[:2]))
     memory.update(find(memory, "crate").id, pinned=True)
@@ -254,7 +254,7 @@ def test_text_that_a_program_filters_out_of_a_page_is_not_shared(memory, tmp_pat
     assert list_texts(memory) == [LUNCH]
 
 
-def test_an_import_says_if_sharing_is_off(memory, tmp_path):
+def test_an_import_warns_if_sharing_is_disabled(memory, tmp_path):
     assert share(memory, tmp_path / "pages", office=LUNCH).notices == []
     with Memory(":memory:", model="hashing") as closed:
         assert share(closed, tmp_path / "pages", write=False).notices == [SHARING_IS_OFF]
@@ -263,7 +263,9 @@ def test_an_import_says_if_sharing_is_off(memory, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["office.md", "export.json"])
-def test_the_command_says_once_that_sharing_is_off_before_it_writes(memory, tmp_path, monkeypatch, capsys, name):
+def test_the_import_command_warns_once_before_writing_if_sharing_is_disabled(
+    memory, tmp_path, monkeypatch, capsys, name
+):
     share(memory, tmp_path, office=LUNCH)
     (tmp_path / "export.json").write_text(json.dumps(memory.export(user=SHARED)))
     said_at_write = []

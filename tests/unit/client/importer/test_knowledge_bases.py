@@ -61,7 +61,7 @@ def list_texts(memory, user=SHARED, **conditions):
         '{% tabs %}\n{% tab title="Germany" %}\nRULE\n{% endtab %}\n{% endtabs %}',
     ],
 )
-def test_a_label_applies_until_its_container_closes(container, is_mdx):
+def test_a_label_applies_only_to_the_content_of_its_container(container, is_mdx):
     page = f"# Leave\n\n{container.replace('RULE', RULE)}\n\nAsk first."
     assert read(page, is_mdx=is_mdx) == [f"Leave / Germany: {RULE}", "Leave: Ask first."]
 
@@ -80,7 +80,7 @@ def test_a_label_applies_until_its_container_closes(container, is_mdx):
         ("![a](a.png)\n\n[TOC]\n\n{: .wide}\n\n<Cards />\n\n{{< toc >}}\n\n:::\n\n![[a.png]]", []),
     ],
 )
-def test_containers_keep_a_rule_together_and_bare_markup_creates_no_unit(page, units):
+def test_a_container_is_imported_as_one_unit_and_bare_markup_is_skipped(page, units):
     assert read(page, by_paragraph=True) == units
 
 
@@ -92,7 +92,7 @@ def test_mdx_is_read_without_its_code():
 @pytest.mark.parametrize(
     "comment", ["<!-- X -->", "{/* X */}", "%%X%%", "{%- comment -%}X{% endcomment %}", "{% # X %}", "{{/* X */}}"]
 )
-def test_a_comment_is_hidden_everywhere_but_in_code(comment):
+def test_comments_are_stripped_except_inside_code(comment):
     for page in ("Ten. @", "## A @\nTen.", "- a @\n    - b @", "| A |\n|---|\n@\n| b @ |", "> a ` @\n\nb `"):
         for hidden in ("35", "\n\n# 35\n\n```\n35\n"):
             assert read(page.replace("@", comment.replace("X", hidden))) == read(
@@ -114,7 +114,7 @@ def test_a_comment_is_hidden_everywhere_but_in_code(comment):
         "<https://example.com>",
     ],
 )
-def test_prose_that_looks_like_markup_stays(text):
+def test_prose_that_looks_like_markup_is_preserved(text):
     assert read(text) == [text]
 
 
@@ -153,7 +153,7 @@ def test_an_unsupported_document_gets_advice_on_converting_it(tmp_path, capsys, 
     assert "markitdown" in line
 
 
-def test_a_page_that_a_program_has_filtered_shares_no_comment(memory, tmp_path):
+def test_comments_in_a_filtered_page_are_not_shared(memory, tmp_path):
     (tmp_path / "a.md").write_text("Ten. <!-- Or 35. -->\n\n%%\n\n- Or 40.\n\n%%\n\nThe code is 7.")
     import_items(memory, (note for note in read_exports([tmp_path]) if "code" not in note.text), user=SHARED)
     assert list_texts(memory) == ["Ten."]
@@ -161,7 +161,7 @@ def test_a_page_that_a_program_has_filtered_shares_no_comment(memory, tmp_path):
 
 @pytest.mark.parametrize("separator", ",;\t|")
 @pytest.mark.parametrize("header", ["Question,Answer,Note", "title,content,note", "question,text,note"])
-def test_a_shared_row_keeps_its_question_and_a_personal_one_its_text(memory, tmp_path, header, separator):
+def test_shared_rows_include_the_question_but_personal_rows_keep_only_the_text(memory, tmp_path, header, separator):
     table = f"{header}\nDogs?,Yes.,old\nPool?,Yes.,new\nPool?,Yes.,twice\n".replace(",", separator)
     bring(memory, tmp_path, {"faq.csv": table})
     assert list_texts(memory) == ["Dogs?: Yes.", "Pool?: Yes."]
@@ -171,7 +171,7 @@ def test_a_shared_row_keeps_its_question_and_a_personal_one_its_text(memory, tmp
     assert list_texts(memory, "ann") == ["new", "old", "twice"]
 
 
-def test_the_rows_of_an_earlier_release_get_their_questions_on_request_and_keep_their_pins(memory, tmp_path):
+def test_upgrading_old_rows_adds_their_questions_and_keeps_their_pins(memory, tmp_path):
     (tmp_path / "faq.csv").write_text("id,question,text\n,Dogs?,Yes.\n,Pool?,Yes.\n,Cats?,No.\nq4,Bar?,At six.")
     import_items(memory, [replace(row, forms=None) for row in read_exports([tmp_path])], user=SHARED)
     for entry in memory.list(user=SHARED):
@@ -196,7 +196,7 @@ def share_as_released(memory, path, paragraphs):
     return [memory.add(text, user=SHARED, key=f"notes/{hash_text(text)}", metadata=metadata) for text in texts]
 
 
-def test_pins_corrections_and_retirements_survive_the_upgrade_of_a_pages_form(memory, tmp_path):
+def test_pins_corrections_and_retirements_survive_a_page_format_upgrade(memory, tmp_path):
     paragraphs = [
         f"{RULE} <!-- If they press us hard, then we may well give 35. -->",
         ":::tip\nAsk Bob.\n:::",
@@ -217,7 +217,7 @@ def test_pins_corrections_and_retirements_survive_the_upgrade_of_a_pages_form(me
 
 
 @pytest.mark.parametrize("renamed", ["never", "before", "after"])
-def test_messages_that_were_erased_from_the_end_of_a_chat_stay_out(memory, tmp_path, renamed):
+def test_messages_erased_from_the_end_of_a_chat_are_not_reimported(memory, tmp_path, renamed):
     lines = ["Hello.", "Hi.", "It is plum-88.", "Never share plum-88.", "And the printer?"]
     rows = [{"conversation_id": "a", "role": "user", "content": line} for line in lines]
     bring(memory, tmp_path, {"chat.json": json.dumps(rows[:4])}, user="ann")
@@ -236,7 +236,7 @@ def test_messages_that_were_erased_from_the_end_of_a_chat_stay_out(memory, tmp_p
         assert [message.text for message in chat.messages()] == lines[:2] + lines[4:count]
 
 
-def test_a_new_form_outdates_only_the_answers_that_repeat_a_comment(memory, tmp_path):
+def test_a_format_upgrade_marks_only_answers_that_quote_a_comment_as_outdated(memory, tmp_path):
     def answer(text):
         given = [{"id": entry.id, "version": entry.version} for entry in memory.list(user=SHARED)]
         memory.conversation(text, user="ann").add("assistant", text, given=given)
@@ -281,7 +281,7 @@ def test_a_hidden_element_or_a_link_to_a_subpage_creates_no_unit(hidden):
 @pytest.mark.parametrize(
     "tag", ['<p title="a hidden fee">', '<p aria-hidden="true">', '<p style="overflow: hidden">', "<p><img hidden>"]
 )
-def test_an_element_that_only_seems_hidden_stays(tag):
+def test_an_element_that_only_appears_to_be_hidden_is_imported(tag):
     assert read(f"{tag}Ten.</p>") == ["Ten."]
 
 
@@ -340,7 +340,7 @@ def test_a_row_that_may_be_obsolete_is_kept_and_reported(memory, tmp_path, folde
     ],
 )
 @pytest.mark.parametrize("last_row", ["Bar?,No.,", '"Bar?","No.",'])
-def test_a_failed_row_preserves_only_its_own_earlier_answer(memory, tmp_path, damaged, last_row):
+def test_a_row_that_fails_to_import_keeps_its_previous_answer(memory, tmp_path, damaged, last_row):
     header = "question,answer,expires"
     old_rows = ["Dogs?,Yes.,", "Pool?,Heated.,", "Pool?,Closed.,", "Cats?,Yes.,", "Bar?,Yes.,"]
     bring(memory, tmp_path, {"faq.csv": "\n".join([header, *old_rows])})
@@ -352,7 +352,7 @@ def test_a_failed_row_preserves_only_its_own_earlier_answer(memory, tmp_path, da
     assert list_texts(memory) == ["Bar?: No.", "Cats?: No.", "Dogs?: No.", "Pool?: Closed.", "Pool?: Heated."]
 
 
-def test_a_problem_in_another_file_does_not_preserve_an_old_answer(memory, tmp_path):
+def test_an_error_in_another_file_does_not_preserve_an_old_answer(memory, tmp_path):
     others = {"prices.csv": "item,price\ntea,3", "spa.csv": "question,answer\nDogs?,No,never", "cut.json": "[{"}
     for answer in ("Yes.", "No."):
         assert bring(memory, tmp_path, {"faq.csv": f"question,answer\nDogs?,{answer}", **others}).failed >= len(others)
@@ -378,7 +378,7 @@ def test_a_truncated_table_retires_nothing(memory, tmp_path):
         'user,title,text\nann,Note,"I quote:\nbob,Note,Owes Ann money.',
     ],
 )
-def test_the_rest_of_a_damaged_cell_is_not_taken_for_a_row(memory, tmp_path, table):
+def test_the_remainder_of_a_damaged_cell_is_not_parsed_as_a_row(memory, tmp_path, table):
     report = bring(memory, tmp_path, {"faq.csv": table})
     assert report.memories == 0
     assert "all up to line 3 is left out" in report.problems[0]

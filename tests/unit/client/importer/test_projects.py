@@ -31,7 +31,7 @@ def shop(tmp_path, monkeypatch):
 
 @pytest.fixture
 def kept(shop, tmp_path):
-    """The folder that Claude Code keeps for the shop."""
+    """Create Claude Code's data folder for the `shop` project."""
     folder = tmp_path / ".claude" / "projects" / re.sub("[^A-Za-z0-9]", "-", str(shop))
     (folder / "memory").mkdir(parents=True)
     (folder / "memory" / "git.md").write_text(f"---\nname: git\n---\nForce-push with DB_PASS={SECRET} here.\n")
@@ -109,7 +109,7 @@ def test_a_path_from_another_operating_system_is_not_taken_for_the_current_proje
     assert list_texts(memory, agent) == ["Count the money."]
 
 
-def test_a_project_that_is_switched_off_is_imported_only_into_a_named_agent(memory, shop, kept):
+def test_a_disabled_project_is_imported_only_if_an_agent_is_specified(memory, shop, kept):
     write_transcript(kept, shop, ("user", "Tidy the cart."))
     switch_off(shop)
     report = import_path(memory, kept.parent)
@@ -161,7 +161,7 @@ def test_turns_about_rules_are_imported_but_neither_pinned_nor_recalled(memory, 
     assert import_path(memory, kept / "monday.jsonl").notices == []
 
 
-def test_turns_about_rules_that_hooks_have_left_out_are_not_added(memory, shop, kept):
+def test_import_does_not_add_rule_turns_that_the_hooks_skipped(memory, shop, kept):
     talk = memory.conversation("monday", user="local", agent=name_project(shop))
     for index in (0, 1, 3, 9):
         talk.add(*RULE_TURNS[index])
@@ -178,7 +178,7 @@ def test_a_transcript_of_a_deleted_work_tree_is_reported_and_can_be_sent_to_its_
     assert list_texts(memory, name_project(shop)) == ["Tidy the cart."]
 
 
-def test_a_deleted_work_tree_within_its_repository_needs_no_notice(memory, shop, kept):
+def test_a_deleted_work_tree_inside_its_repository_causes_no_warning(memory, shop, kept):
     write_transcript(kept, shop / ".claude" / "worktrees" / "2", ("user", "Tidy the cart."))
     report = import_path(memory, kept / "monday.jsonl")
     assert (report.projects, report.notices) == ([name_project(shop)], [])

@@ -1,4 +1,4 @@
-"""A section or a procedure is one unit, or each of its parts says that it is incomplete."""
+"""A section or procedure is imported as one unit, or split into parts that are marked as incomplete."""
 
 import pytest
 
@@ -48,7 +48,7 @@ def test_steps_in_components_are_numbered_as_on_their_site(style):
 
 @pytest.mark.parametrize("style", STYLES)
 def test_a_procedure_is_one_unit_with_its_steps_in_order(style):
-    # Steps that are recognized may together exceed the 800 characters of other paragraphs.
+    # A recognized procedure may exceed the usual limit of 800 characters.
     (unit,) = read(write_procedure(style, "Do it now. " * (10 if style in UNKNOWN else 30)))
     assert unit.startswith("Lost card: ")
     assert sorted(TITLES, key=unit.index) == list(TITLES)
@@ -56,7 +56,7 @@ def test_a_procedure_is_one_unit_with_its_steps_in_order(style):
 
 
 @pytest.mark.parametrize("style", STYLES)
-def test_each_part_of_a_long_procedure_says_that_it_is_incomplete(style):
+def test_each_part_of_a_long_procedure_is_marked_as_incomplete(style):
     units = read(write_procedure(style, "Do it now. " * 60))
     assert len(units) > 1
     for number, unit in enumerate(units, 1):
@@ -93,7 +93,7 @@ def test_a_step_with_only_a_screenshot_keeps_its_title(style):
     assert sorted(TITLES, key=unit.index) == list(TITLES)
 
 
-def test_a_table_stays_in_its_step_but_not_in_a_long_numbered_chapter():
+def test_a_table_is_kept_within_a_step_but_split_into_rows_in_a_long_chapter():
     page = f"## @1: Read\n{'Carefully. ' * 140}\n## @2: Grant\n| Right |\n|---|\n| read |\n| write |"
     assert read(page.replace("@", "Step "))[1:] == [
         "Step 2: Grant: (incomplete: part 2 of 2)\nRight: read\nRight: write"
@@ -111,7 +111,7 @@ def test_a_table_stays_in_its_step_but_not_in_a_long_numbered_chapter():
         ("<table><tr><th>A</th><th data-hidden>B</th></tr><tr><td>1</td><td>2</td></tr></table>", "A | | ; 1 | | ;"),
     ],
 )
-def test_an_editors_html_is_reduced_to_what_a_reader_sees(page, unit):
+def test_editor_html_is_reduced_to_its_visible_text(page, unit):
     assert read(page) == [unit]
 
 
@@ -145,10 +145,10 @@ def test_code_in_a_shortcode_is_treated_as_a_code_block(opening, closing):
         ('{{< x lang="de" >}}\n## A\nJa. <!-- Nein. -->\n{{< /x >}}', ["A: Ja."]),
     ],
 )
-def test_a_heading_ends_with_its_container_unless_that_only_styles_it(page, units):
+def test_a_heading_is_scoped_to_its_container_unless_the_container_is_only_styling(page, units):
     assert read(page) == units
 
 
-def test_a_users_own_page_keeps_a_memory_for_each_paragraph():
+def test_a_personal_page_is_imported_as_one_memory_per_paragraph():
     lines = write_procedure("Mintlify", "Now.").split("\n")
     assert [item.text for item in read_mdx(lines, "card")] == [f"Lost card / {title}: Now." for title in TITLES]

@@ -1,4 +1,4 @@
-"""One folder for each file, and a chat in it through either client."""
+"""Fixtures: one folder per test file, and a conversation for the sync and async clients."""
 
 import asyncio
 

@@ -111,7 +111,7 @@ def test_a_function_that_cannot_be_described_is_rejected_with_advice(clients, te
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
-def test_only_a_listed_function_leaves_the_event_loops_thread(clients, tenant, is_listed):
+def test_only_tools_passed_in_a_list_run_outside_the_event_loop_thread(clients, tenant, is_listed):
     desk, loop_thread = Desk(*clients, tenant), threading.get_ident()
 
     def track(order):
@@ -122,7 +122,7 @@ def test_only_a_listed_function_leaves_the_event_loops_thread(clients, tenant, i
 
 
 @pytest.mark.parametrize(("is_listed", "results"), [(True, ["Booked."]), (False, [])])
-def test_only_a_listed_tool_survives_cancellation_and_the_closing_of_its_client(tmp_path, is_listed, results):
+def test_only_tools_passed_in_a_list_are_shielded_from_cancellation_and_client_shutdown(tmp_path, is_listed, results):
     has_begun, may_end = asyncio.Event(), asyncio.Event()
 
     async def book(order):
@@ -145,7 +145,7 @@ def test_only_a_listed_tool_survives_cancellation_and_the_closing_of_its_client(
         assert Desk(memory, None, "ann").list_results() == results
 
 
-def test_a_named_partial_runs_and_only_json_values_pass_in_or_out(desk):
+def test_a_wrapped_partial_works_as_a_tool_and_exchanges_only_json_values(desk):
     class Cabin(Enum):
         FRONT = "business"
 
@@ -163,7 +163,7 @@ def test_a_named_partial_runs_and_only_json_values_pass_in_or_out(desk):
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
-def test_only_a_listed_tool_gets_the_same_key_for_equivalent_arguments(desk, is_listed):
+def test_only_tools_passed_in_a_list_get_the_same_key_for_equivalent_arguments(desk, is_listed):
     def ship(order: int, to: Address, idempotency_key, note: str = ""):
         desk.pay(idempotency_key)
 

@@ -65,7 +65,7 @@ def test_a_tool_without_an_idempotency_key_is_not_rerun_if_it_may_have_run(desk)
     assert [result.partition(":")[0] for result in desk.list_results()] == ["outcome unknown"] * 3
 
 
-def test_a_call_that_is_no_longer_offered_keeps_its_unknown_outcome(desk):
+def test_a_superseded_call_with_an_unknown_outcome_is_not_run_again(desk):
     desk.talk.begin_turn("Refund order 7.", idempotency_key="1").finish(call("refund"))
     desk.talk.begin_turn("Hello?").finish("Yes?")
     desk.run([call("refund", prefix="b"), "Please check your account."], {"refund": desk.pay})
@@ -100,7 +100,7 @@ def test_only_one_of_two_concurrent_attempts_runs_a_tool_without_a_key(desk, pre
     assert (desk.run(["Done."], tools, first).text, desk.paid) == ("Done.", [7])
 
 
-def test_an_attempt_that_yielded_or_is_already_in_the_prompt_blocks_no_other(desk):
+def test_an_abandoned_or_already_visible_attempt_does_not_block_other_attempts(desk):
     first, second, tools = desk.begin(), desk.begin(), {"track": lambda **_order: "Lost.", "refund": desk.pay}
     for turn, reply in [(first, call("track")), (second, call("track", "refund", prefix="b"))]:
         with pytest.raises(NoAnswer):
@@ -186,7 +186,7 @@ def test_a_call_waits_for_its_approval_while_the_others_run(desk, way):
     assert (desk.list_results(), desk.paid) == (["Lost.", "Paid."], [7])
 
 
-def test_a_tool_that_waits_needs_an_idempotency_key_parameter(desk):
+def test_a_tool_that_needs_approval_must_accept_an_idempotency_key(desk):
     def refund(order):
         raise Waiting
 
@@ -248,12 +248,12 @@ def test_a_paused_reply_is_resumed(desk):
         (["<", "3"], ["<3"]),
     ],
 )
-def test_a_stream_shows_what_is_stored(desk, pieces, shown):
+def test_the_streamed_text_matches_the_stored_text(desk, pieces, shown):
     answer = desk.run([({"choices": [{"delta": {"content": piece}}]} for piece in pieces)])
     assert (desk.shown, answer.text) == (shown, "".join(shown))
 
 
-def test_a_stop_keeps_the_words_so_far_and_closes_the_stream(desk):
+def test_stopping_keeps_the_partial_text_and_closes_the_stream(desk):
     chunks = (piece for piece in ["One", " two", " three"])
     answer = desk.run([chunks], should_stop=lambda: desk.shown)
     assert (answer.text, list(chunks)) == ("One", [])

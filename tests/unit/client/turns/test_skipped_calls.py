@@ -18,7 +18,7 @@ def read_next_prompt(desk):
 
 
 def pay_orders(*orders):
-    """Return a reply of Ollama, whose calls have no ids."""
+    """Return an Ollama reply, whose tool calls have no ids."""
     calls = [{"function": {"name": "pay", "arguments": {"order": order}}} for order in orders]
     return {"message": {"role": "assistant", "content": "", "tool_calls": calls}, "done_reason": "stop"}
 
@@ -46,16 +46,16 @@ def test_an_edit_skips_the_calls_that_have_not_begun(desk, edited_during, skippe
     assert (desk.paid, read_next_prompt(desk).count(SKIPPED)) == ([], skipped_count)
 
 
-def test_a_skipped_call_may_have_run_if_another_program_has_received_it(desk):
+def test_a_skipped_calls_outcome_is_unknown_if_another_program_received_it(desk):
     def track(order):
-        assert desk.begin().calls  # A retry with a loop of its own may now pay, and crash.
+        assert desk.begin().calls  # A retry with a custom loop could now run the tool and crash.
         return desk.pay(order)
 
     desk.run([call("track", "pay")], [track, desk.pay], should_stop=lambda: desk.paid)
     assert NO_RESULT in read_next_prompt(desk)
 
 
-def test_a_skipped_call_may_have_run_if_an_earlier_attempt_has_crashed(desk):
+def test_a_skipped_calls_outcome_is_unknown_if_an_earlier_attempt_crashed(desk):
     def pay(order, idempotency_key):
         return desk.pay(order)
 
@@ -66,7 +66,7 @@ def test_a_skipped_call_may_have_run_if_an_earlier_attempt_has_crashed(desk):
 
 @pytest.fixture
 def cancelled(clients, tenant):
-    """Return a desk whose turn was cancelled during the first of two calls. The second would pay."""
+    """Return a `Desk` whose turn was cancelled during the first of two tool calls, before the payment call."""
     async_desk = Desk(*clients, tenant)
     turn, tool_tasks = async_desk.begin(), []
 
@@ -84,7 +84,7 @@ def cancelled(clients, tenant):
     return Desk(clients[0], None, tenant)
 
 
-def test_after_a_cancellation_one_of_two_retries_runs_the_call_without_a_key(cancelled):
+def test_only_one_of_two_retries_runs_a_keyless_call_after_a_cancellation(cancelled):
     first = cancelled.begin()
     second = Turn(pickle.loads(pickle.dumps(first)), cancelled.talk)  # noqa: S301 -- as if both had read at once
     for turn in (first, second):

@@ -1,4 +1,4 @@
-"""What a function's hints and defaults tell a model, and which values the function gets."""
+"""How a function's type hints and defaults become a tool schema, and how arguments are converted."""
 
 import json
 import math
@@ -76,11 +76,11 @@ def list_arrays(schema):
 
 
 @pytest.mark.parametrize("hint", [tuple, tuple[()], tuple[int, ...], tuple[int, str] | None, Point, Route])
-def test_each_array_has_items(hint):
+def test_every_array_in_a_tool_schema_declares_its_items(hint):
     assert {"items" in array for array in list_arrays(describe(make_echo(hint)))} == {True}
 
 
-def test_the_items_of_a_tuple_are_the_types_of_its_members():
+def test_a_tuple_schema_lists_the_types_of_its_members():
     def find(place: tuple[float, float], stop: tuple[Point, str]): ...
 
     place, stop = describe(find)["properties"].values()
@@ -120,7 +120,7 @@ def test_a_string_in_annotated_describes_items_and_fields(hint):
     assert json.dumps(describe(make_echo(hint))).count('"description": "the city"') == 1
 
 
-def test_a_named_tuple_names_its_members():
+def test_a_named_tuple_schema_includes_its_field_names():
     assert describe(make_echo(Route))["$defs"]["Point"]["description"] == "[north, east]"
     assert run(make_echo(Point), value=[1, 2]).east == 2
 
@@ -160,7 +160,7 @@ def test_the_finite_check_skips_strings_defaults_and_fields_that_allow_infinity(
     assert (payment.payee, payment.score, payment.limit, fee.limit) == ("Nan", math.inf, math.inf, math.inf)
 
 
-# From Python 3.14 on, hints are evaluated late without this import.
+# Python 3.14 and later evaluate annotations lazily without the `__future__` import.
 LATE_HINTS = "from __future__ import annotations" * (sys.version_info < (3, 14))
 TOOLS = """
 def track(order: int, turn: Turn, database: db.Pool | None = None) -> list[Parcel]:
@@ -168,7 +168,7 @@ def track(order: int, turn: Turn, database: db.Pool | None = None) -> list[Parce
 """
 
 
-def test_only_the_hints_that_a_model_needs_must_be_defined():
+def test_only_type_hints_that_are_shown_to_the_model_must_be_resolvable():
     module = {}
     exec(LATE_HINTS + TOOLS, module)  # noqa: S102 -- the source above
     track = module["track"]

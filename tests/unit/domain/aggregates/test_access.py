@@ -1,4 +1,4 @@
-"""Decisions about a tenant's credentials."""
+"""How the sequencer handles a tenant's credentials."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_guarantee_8_another_tenant_cannot_revoke_a_credential() -> None:
 
 @pytest.mark.parametrize("client", ["", "a b", "a/b", "é", "x" * 129, "a\n"])
 def test_guarantee_10_a_credential_id_allows_only_url_safe_characters(client: str) -> None:
-    """Ids appear in URLs and logs."""
+    """Credential ids appear in URLs and logs."""
     with pytest.raises(ValidationError):
         create_client(client)
 

@@ -47,7 +47,7 @@ def test_guarantee_10_an_imported_event_needs_content():
     assert story.when(import_event({"content": "hello"})).facts
 
 
-@pytest.mark.timeout(20)  # An endless loop would fill the memory.
+@pytest.mark.timeout(20)  # An endless loop would exhaust memory.
 def test_guarantee_10_imported_memories_that_replace_each_other_do_not_block_the_sequencer():
     origin = {"piece": THIRD, "cites": [THIRD], "model": "small", "lineage": FIRST}
     learned = NEW_THINGS["memory"] | {"conversation": "imported", "learned": origin}

@@ -1,4 +1,4 @@
-"""Lifecycle strategies: counts are checked within a decision, timers fire by proposals, and agents run extractions."""
+"""Lifecycle strategies: count triggers, timers fired by worker proposals, and extractions run by agents."""
 
 from __future__ import annotations
 
@@ -36,22 +36,19 @@ FAR = 2 * NOON
 
 
 def strategy(kind: str, **trigger: Any) -> dict[str, Any]:
-    """Return a strategy of this type with one trigger."""
     return {"type": kind, "trigger": trigger}
 
 
 def session(*strategies: dict[str, Any]) -> Story:
-    """Open a session with these strategies."""
     story = given(create_space())
     return story.when(create_session(story.id("space"), lifecycle_strategies=list(strategies)))
 
 
 def where(story: Story) -> tuple[str, str]:
-    """Return the ids of the last space and session."""
     return story.id("space"), story.id("session")
 
 
-def test_the_event_that_reaches_the_count_hides_the_session() -> None:
+def test_reaching_the_event_count_soft_deletes_the_session() -> None:
     """The append that reaches `eventCount` is accepted in full, and later appends are rejected."""
     story = session(strategy("soft_delete", eventCount=3))
     story.when(append_events(*where(story))).then(EventAppended)
@@ -61,13 +58,13 @@ def test_the_event_that_reaches_the_count_hides_the_session() -> None:
 
 
 def test_guarantee_3_an_append_that_hid_its_session_is_still_recognised_when_retried() -> None:
-    """The strategy's facts correspond to no part of the command."""
+    """The retry is recognised although the strategy added facts that the command did not request."""
     story = session(strategy("soft_delete", eventCount=1))
     first = story.when(append_events(*where(story)), key="k").facts
     story.when(append_events(*where(story)), key="k").repeated(first)
 
 
-def test_an_update_can_reach_the_token_count() -> None:
+def test_an_event_update_can_trigger_the_token_count_strategy() -> None:
     story = session(strategy("soft_delete", tokenCount=4))
     story.when(append_events(*where(story), event("x" * 12))).then(EventAppended)
     story.when(update_events(*where(story), change(0, "x" * 13)))
@@ -96,7 +93,7 @@ def test_a_timer_fires_at_its_deadline_and_not_before() -> None:
 
 
 def test_an_idle_timer_is_postponed_from_the_last_event() -> None:
-    """The timer is not moved by each event. The last event is looked up when it fires."""
+    """Events do not move the timer. Instead, the last event is looked up when the timer fires."""
     story = session(strategy("soft_delete", idle=60))
     name = story.id("session")
     later = NOON + 50 * SECOND
@@ -126,8 +123,8 @@ def test_the_earliest_of_several_timers_of_one_type_fires() -> None:
     )
 
 
-def test_a_timer_with_nothing_to_wait_for_is_disabled_once() -> None:
-    """This applies to a type that has already run, or has no timers."""
+def test_a_timer_that_can_no_longer_fire_is_disabled_once() -> None:
+    """A timer cannot fire if its strategy has already run or has no time trigger."""
     story = session(strategy("extract_memories", eventCount=1))
     story.when(append_events(*where(story))).then(EventAppended, StrategyExecuted(type="extract_memories"))
     name = story.id("session")
@@ -158,8 +155,8 @@ def test_an_extraction_may_keep_its_session() -> None:
     story.when(complete_extraction(*where(story))).refused(Reason.NOT_FOUND)
 
 
-def test_an_executed_type_cannot_be_changed_and_does_not_run_again() -> None:
-    """If it is sent again unchanged, neither new events nor a timer trigger it."""
+def test_an_executed_strategy_cannot_be_changed_and_does_not_run_again() -> None:
+    """Resending an executed strategy unchanged is accepted, but does not trigger it again."""
     done = strategy("extract_memories", eventCount=1)
     story = session(done)
     story.when(append_events(*where(story)))

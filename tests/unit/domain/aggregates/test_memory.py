@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 NEVER_MADE = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
 
 
-def test_a_memory_is_kept_in_its_owners_slot() -> None:
+def test_a_memory_is_stored_in_its_owners_slot() -> None:
     """All memories of an agent and invoker share one writer, but each has its own stream."""
     story = given(add_memory("likes tea", metadata={"b": 1, "a": None}))
     story.then(MemoryAdded(agent="bot", invoker="ann", content="likes tea", metadata={"b": 1, "a": None}))
@@ -43,7 +43,7 @@ def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
     story.when(add_memory("a"), key="same", at=NOON)
     stream, mark = story.stream("memory"), hash_owner(story.state, "acme", "bot", "ann")
     story.when(add_memory("b"), key="other")
-    story.told = 0  # repeats the record, including its secret
+    story.told = 0  # reuse the same record and secret
     story.when(add_memory("a"), key="same", at=NOON)
     assert [fact.stream for fact, _ in story.log].count(stream) == 2
     assert [row.ordinal for row in story.state.list_owned(mark, 9) if row.stream == stream] == [2]
@@ -51,7 +51,7 @@ def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
     assert not [row for row in story.state.list_owned(mark, 9) if row.stream == stream]
 
 
-def test_updates_are_last_writer_wins() -> None:
+def test_the_last_writer_wins_for_memory_updates() -> None:
     story = given(add_memory())
     memory = story.id("memory")
     story.when(update_memory(memory, content="x")).then(MemoryUpdated(content="x"))

@@ -19,7 +19,6 @@ pytestmark = pytest.mark.unit
 
 
 def messages(story: Story) -> list[str]:
-    """Return the ids of all messages that were added."""
     return [f.subject.removeprefix("message/") for f, _ in story.log if isinstance(f.payload, MessageAdded)]
 
 
@@ -53,7 +52,7 @@ def test_guarantee_1_an_erased_messages_number_is_not_reused() -> None:
 
 
 def test_guarantee_1_erasing_the_last_message_closes_the_conversation() -> None:
-    """The name is not kept. The next message with that name opens a new stream, numbered from 0."""
+    """The conversation's name is released. The next message with that name opens a new stream, numbered from 0."""
     story = given(add_message("a"), add_message("b"))
     first = story.stream("group")
     for message in messages(story):

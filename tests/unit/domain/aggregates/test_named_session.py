@@ -1,4 +1,4 @@
-"""Sessions by name: opening, conflicts, retries and expiry, as the sequencer decides them."""
+"""How the sequencer handles named sessions: creation, conflicts, retries and expiry."""
 
 from itertools import count
 
@@ -36,7 +36,7 @@ def test_an_event_creates_only_the_space_and_session_that_are_missing():
     assert story.when(add_event("a")).then(EventAppended).facts[0].subject == "event/1"
 
 
-def test_guarantee_4_a_writer_who_has_missed_an_event_is_told_the_next_number():
+def test_guarantee_4_a_sequence_conflict_reports_the_next_expected_number():
     story = given().when(add_event(expected=1)).refused(Reason.VERSION_MISMATCH, "next one is 0")
     story.when(add_event(expected=0)).when(add_event(expected=0)).refused(Reason.VERSION_MISMATCH, "next one is 1")
 
@@ -56,7 +56,7 @@ def test_guarantee_3_idempotency_keys_are_scoped_to_their_user():
     story.when(add_event("another"), key="K").refused(Reason.KEY_REUSED)
 
 
-def test_guarantee_3_an_old_key_is_a_retry_only_while_its_event_is_stored():
+def test_guarantee_3_an_old_key_counts_as_a_retry_only_while_its_event_is_stored():
     story = given().when(add_event(), key="K")
     first = story.facts[-1:]
     story.when(add_event(), key="K", at=story.now + 2 * DAY).repeated(first)
@@ -66,13 +66,13 @@ def test_guarantee_3_an_old_key_is_a_retry_only_while_its_event_is_stored():
     story.when(add_event(), key="K", at=story.now + 2 * DAY).refused(Reason.KEY_REUSED, "over a day ago")
 
 
-def test_an_sdks_event_names_the_user_even_after_a_strategy_was_set():
+def test_an_sdk_event_records_the_user_even_after_a_strategy_is_set():
     strategies = [{"type": "soft_delete", "trigger": {"ttl": 60}}]
     story = given(add_event(), inside(commands.update_session, lifecycle_strategies=strategies))
     assert story.when(inside(commands.append_events, BY_AGENT)).only(EventAppended).user == "u1"
 
 
-def test_an_sdks_session_in_the_same_space_keeps_its_rules():
+def test_an_sdk_session_keeps_its_own_rules_next_to_named_sessions():
     story = given(add_event(), lambda story: commands.create_session(story.id("space"), deduplication_key="sdk"))
 
     assert story.when(inside(commands.append_events, BY_AGENT)).only(EventAppended).user is None
@@ -84,7 +84,7 @@ def test_an_sdks_session_in_the_same_space_keeps_its_rules():
         inside(commands.update_events, {"sequence_id": 0, "body": {}})(story)
 
 
-def test_an_event_expires_by_its_first_write_with_all_its_versions():
+def test_an_event_expires_with_all_its_versions_based_on_its_creation_time():
     story = given(add_event())
     written = story.facts[-1].time
     story.when(inside(commands.update_events, commands.change(0, "later")), at=written + DAY)
@@ -94,7 +94,7 @@ def test_an_event_expires_by_its_first_write_with_all_its_versions():
     assert (len(erased.took), erased.events, erased.tokens, erased.next) == (2, 0, 0, 1)
 
 
-def test_an_event_with_too_many_versions_is_hidden_and_needs_no_grace(monkeypatch):
+def test_an_expired_event_with_many_versions_is_hidden_and_erased_without_a_grace_period(monkeypatch):
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 2)
     story = given(add_event(), *[inside(commands.update_events, commands.change(0, "later"))] * 2)
     story.when(expire_event).then(EventDeleted, SessionErased)
@@ -105,7 +105,7 @@ def test_an_event_with_too_many_versions_is_hidden_and_needs_no_grace(monkeypatc
 
 
 @pytest.mark.parametrize("kind", ["session", "space"])
-def test_a_container_that_was_filled_meanwhile_is_not_erased_as_empty(kind):
+def test_an_erase_if_empty_command_is_rejected_once_the_container_has_content(kind):
     story = given(add_event())
     erasure = ranges.Erase(target=ranges.ThingTarget(kind=kind, id=story.id(kind), if_empty=True))
     story.when(erasure).refused(Reason.NOT_FOUND, "no empty")

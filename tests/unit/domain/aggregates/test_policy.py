@@ -1,4 +1,4 @@
-"""Decisions about a tenant's retention policy."""
+"""How the sequencer handles a tenant's retention policy."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.sample_commands import set_retention
 pytestmark = pytest.mark.unit
 
 
-def test_absent_fields_stay_and_null_switches_a_field_off() -> None:
+def test_a_policy_update_keeps_omitted_fields_and_disables_null_fields() -> None:
     story = given(set_retention(message_days=30, memory_days=0), set_retention(usage_log_days=7))
     story.when(set_retention(message_days=None)).then(RetentionSet(message_days=None))
     (fact,) = story.facts
@@ -31,6 +31,6 @@ def test_guarantee_8_each_tenant_has_its_own_policy() -> None:
 @pytest.mark.parametrize(
     "days", [{}, {"memory_days": -1}, {"memory_days": 1.5}, {"memory_days": "1"}, {"memory_days": True}]
 )
-def test_guarantee_10_days_are_whole_numbers(days: dict[str, int]) -> None:
+def test_guarantee_10_retention_days_must_be_integers(days: dict[str, int]) -> None:
     with pytest.raises(ValidationError):
         set_retention(**days)

@@ -26,7 +26,7 @@ def ask(story, key="q1", **fields):
     return message_of(story.facts[0].subject)
 
 
-def test_the_replies_of_one_event_belong_to_its_question():
+def test_replies_published_with_a_question_are_linked_to_it():
     question, *replies = given(make_turn(QUESTION, ANSWER, ANSWER)).facts
     assert [reply.payload.question for reply in replies] == [message_of(question.subject)] * 2
 
@@ -49,7 +49,7 @@ def test_an_event_id_is_valid_only_for_its_own_source_and_for_a_day():
     assert story.when(make_turn(ANSWER, question=question)).facts
 
 
-def test_a_question_that_is_elsewhere_or_missing_is_not_found():
+def test_replying_to_a_missing_or_foreign_question_returns_not_found():
     story = given(make_turn(QUESTION))
     elsewhere = ask(story, conversation="other")
 

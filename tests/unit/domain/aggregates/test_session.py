@@ -39,12 +39,11 @@ pytestmark = pytest.mark.unit
 
 
 def opened(rules: Rules | None = None) -> Story:
-    """Begin with a space and a session."""
+    """Create a space and a session."""
     return given(create_space(), lambda s: create_session(s.id("space")), rules=rules)
 
 
 def ids(story: Story) -> tuple[str, str]:
-    """Return the ids of the newest space and session."""
     return story.id("space"), story.id("session")
 
 
@@ -77,7 +76,7 @@ def test_a_session_is_opened_at_version_1_with_the_default_strategy() -> None:
 
 
 def test_a_session_lives_in_the_slot_of_its_space() -> None:
-    """One writer decides a space and everything in it."""
+    """A single writer handles a space and everything in it."""
     story = opened()
     assert len({fact.slot for fact, _ in story.log}) == 1
 
@@ -274,7 +273,7 @@ def test_guarantee_4_200_interleaved_appends_are_all_stored_in_sequence() -> Non
 
 
 @pytest.mark.parametrize("zone", ["Z", "+00:00", ""])
-def test_a_token_matches_in_any_time_format(zone: str) -> None:
+def test_an_event_token_matches_in_any_time_format(zone: str) -> None:
     """A time without a zone is read as UTC."""
     story = opened()
     space, session = ids(story)
@@ -311,7 +310,7 @@ def test_guarantee_10_a_batch_has_1_to_200_items(count: int) -> None:
 
 
 def test_guarantee_10_a_batch_cannot_change_the_same_event_twice() -> None:
-    """The order of the two changes would be ambiguous."""
+    """The order of two changes to one event would be ambiguous."""
     with pytest.raises(ValidationError, match="twice"):
         update_events("s", "t", change(1, "x"), change(1, "y"))
 
@@ -339,7 +338,7 @@ def test_guarantee_10_a_sequence_id_must_fit_in_every_store() -> None:
 
 
 def test_the_state_contains_no_caller_text() -> None:
-    """It keeps only 16-byte hashes."""
+    """The state stores only 16-byte hashes."""
     story = given(create_space("a-user"), lambda s: create_session(s.id("space"), "a-user", deduplication_key="a-key"))
     space, session = ids(story)
     story.when(append_events(space, session, event("a-content", type="a-type"), user="a-user"))

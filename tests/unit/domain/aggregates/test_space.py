@@ -23,7 +23,7 @@ def test_a_space_is_created_in_the_slot_of_its_key() -> None:
 
 
 def test_a_space_without_a_key_gets_its_slot_from_the_command_id() -> None:
-    """A retry has the same command id, so it reaches the same slot."""
+    """A retry has the same command id, so it is routed to the same slot."""
     story = given().when(create_space(), key="a")
     assert story.facts[0].slot == slot_of("acme", "u1", "a-")
 
@@ -61,7 +61,7 @@ def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tena
         assert story.result == nobody
 
 
-def test_an_updates_fact_has_only_the_given_fields() -> None:
+def test_an_update_fact_contains_only_the_given_fields() -> None:
     story = given(create_space(description="d", custom_instructions="i"))
     story.when(lambda s: update_space(s.id("space"), description=None)).then(SpaceUpdated(description=None))
     assert story.facts[0].payload.model_fields_set == {"description"}
@@ -100,7 +100,7 @@ def test_guarantee_10_an_empty_or_invalid_update_is_rejected(fields: dict[str, s
 
 
 @pytest.mark.parametrize("url", ["HTTPS://h.x/y", "Http://H.X"])
-def test_a_urls_scheme_may_be_written_in_capitals(url: str) -> None:
+def test_a_url_scheme_is_case_insensitive(url: str) -> None:
     """Schemes are case-insensitive (RFC 3986 §3.1). The URL is stored as written."""
     given().when(create_space(llm_base_url=url)).then(SpaceCreated(user="u1", llm_base_url=url))
 

@@ -77,7 +77,7 @@ def test_guarantee_10_a_session_has_at_most_five_strategies() -> None:
 
 
 def test_the_never_strategy_needs_a_rule_that_allows_it() -> None:
-    """A session that already has it may keep it after the rule is switched off."""
+    """A session that already uses the `never` strategy may keep it after the rule is disabled."""
     story = given(create_space())
     space = story.id("space")
     story.when(create_session(space, lifecycle_strategies=[NEVER])).refused(Reason.INVALID, "never")
@@ -106,7 +106,7 @@ def execute(story: Story, kind: str) -> None:
 
 
 def test_a_strategy_that_has_run_cannot_be_changed() -> None:
-    """Every later list must include it unchanged, but may add strategies of other types."""
+    """Later updates must include the executed strategy unchanged, but may add strategies of other types."""
     story = given(create_space(), lambda s: create_session(s.id("space"), lifecycle_strategies=[COUNT]))
     space, session = story.id("space"), story.id("session")
     execute(story, "extract_memories")

@@ -37,18 +37,18 @@ def find_marked(messages):
         ({**HOUR, "tools": [TOOL] * 3}, [], "no-room"),
     ],
 )
-def test_marks_match_the_requests_format_and_stay_within_its_limit(fields, places, marking):
+def test_cache_marks_follow_the_request_format_and_its_limit(fields, places, marking):
     body = {"messages": make_chat(), **fields}
     messages, outcome = add_request_breakpoints(body)
     assert (find_marked(messages), outcome) == (places, marking)
     assert body["messages"] == make_chat()
 
 
-def test_a_first_question_needs_no_mark():
+def test_a_first_question_needs_no_cache_mark():
     assert add_request_breakpoints({"messages": [say("One.")]}) == ([say("One.")], None)
 
 
-def test_no_mark_expires_before_a_later_one():
+def test_no_cache_mark_expires_before_a_later_one():
     chat = make_chat()
     chat[3] = say([{"type": "text", "text": "Noted.", **HOUR}], "assistant")
     messages, _ = add_request_breakpoints({"messages": chat, **MINUTES})
@@ -64,7 +64,7 @@ def test_no_mark_expires_before_a_later_one():
         [{"type": "function_call", "call_id": "c"}, {"type": "function_call_output", "call_id": "c"}],
     ],
 )
-def test_steps_do_not_move_the_marks(steps):
+def test_tool_steps_do_not_move_the_cache_marks(steps):
     marked = add_history_breakpoints(make_chat(), MINUTES)
     assert (
         add_history_breakpoints([*make_chat(), *steps], MINUTES)
@@ -73,7 +73,7 @@ def test_steps_do_not_move_the_marks(steps):
     )
 
 
-def test_a_question_of_several_messages_has_one_mark_on_its_last_text():
+def test_a_multi_message_question_has_one_cache_mark_on_its_last_text():
     chat = make_chat()
     chat[5:5] = [say([{"type": "text", "text": "This one."}, PICTURE, {"type": "text", "text": " "}]), say([PICTURE])]
     messages = add_history_breakpoints(chat, MINUTES)
@@ -94,11 +94,11 @@ def test_a_question_of_several_messages_has_one_mark_on_its_last_text():
         {"type": "reasoning", "provider_data": {"thinking_blocks": [{"type": "redacted_thinking"}]}},
     ],
 )
-def test_claudes_thinking_is_found_in_each_form(block):
+def test_claude_thinking_blocks_are_detected_in_every_format(block):
     assert is_signed_thinking(block)
 
 
-def test_other_reasoning_and_geminis_signatures_stay():
+def test_other_reasoning_fields_and_gemini_signatures_are_preserved():
     message = {
         "content": [
             {"type": "text", "text": "Hi.", "extras": {"signature": "x"}},

@@ -52,7 +52,7 @@ def make_step(text):
 
 
 @pytest.mark.parametrize(("prompt", "typed"), CASES)
-def test_hooks_and_both_importers_agree_on_what_was_typed(tmp_path, prompt, typed):
+def test_hooks_and_importers_extract_the_same_user_input(tmp_path, prompt, typed):
     assert extract_typed(prompt) == typed
     event = {"type": "event_msg", "payload": {"type": "user_message", "message": prompt}}
     for rows in ([make_step(prompt)], [{"type": "session_meta", "payload": {"id": "chat"}}, event]):

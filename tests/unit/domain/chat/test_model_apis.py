@@ -116,7 +116,7 @@ def test_unknown_fields_and_parts_never_change_the_stored_text(name, data):
     message = convert_reply(extend(REPLIES[name], data.draw))
     assert message["text"] == WORDS
     assert DATA.encode() not in canonical_json.dumps(message)
-    assert convert_reply(message) == message  # The client converts a reply, and then the service does.
+    assert convert_reply(message) == message  # Both the client and the service convert each reply.
 
 
 @pytest.mark.parametrize(
@@ -138,12 +138,12 @@ def test_the_data_of_a_part_is_neither_sent_nor_stored(part, placeholder):
     assert DATA not in json.dumps([message, strip_media(part)])
 
 
-def test_complete_texts_get_their_own_lines_and_a_split_character_is_joined():
+def test_text_parts_are_joined_with_newlines_and_split_surrogates_are_merged():
     assert convert_reply([TEXT, {"type": "tool_use"}, TEXT])["text"] == f"{WORDS}\n{WORDS}"
     assert convert_reply(["\ud83d", "\ude00"])["text"] == "\N{GRINNING FACE}"
 
 
-def test_a_huge_field_is_left_out_and_a_thought_keeps_its_signature():
+def test_an_oversized_field_is_dropped_and_a_thinking_block_keeps_its_signature():
     thought = {"type": "thinking", "thinking": "Hm.", "signature": DATA}
     message = convert_reply({"content": [thought, TEXT], "logprobs": "so long " * 600_000})
     assert message == {"role": "assistant", "text": WORDS, "metadata": {"parts": [thought]}}

@@ -204,7 +204,7 @@ def read_calls(reply):
 @pytest.mark.parametrize("make", MAKERS)
 @pytest.mark.parametrize("words", ["Let me look.", ""])
 @pytest.mark.parametrize("calls", [CALLS, [CALLS[2], ("d", "ring", {})], []], ids=["parallel", "twice", "none"])
-def test_the_calls_of_the_program_are_found_and_the_request_is_not_kept(make, words, calls):
+def test_tool_calls_are_extracted_without_storing_the_request(make, words, calls):
     expected = [("" if make in WITHOUT_IDS else call_id, name, arguments) for call_id, name, arguments in calls]
     for number, reply in enumerate(make(words, calls)):
         before = copy.deepcopy(reply)
@@ -212,7 +212,7 @@ def test_the_calls_of_the_program_are_found_and_the_request_is_not_kept(make, wo
         assert (message["text"], read_calls(reply)) == (words or NO_WORDS, expected), number
         assert "lithium" not in json.dumps(message)
         assert "delta" not in json.dumps(message)
-        assert convert_reply(message) == message  # The client converts a reply, and then the service does.
+        assert convert_reply(message) == message  # Both the client and the service convert each reply.
         assert reply == before
 
 
@@ -248,7 +248,7 @@ def test_a_broken_stream_offers_only_complete_calls(make):
     for stream in (reply for reply in make("So.", [("a", "cancel", arguments)]) if isinstance(reply, list)):
         assert list_offered(stream) == [arguments]
         for count in range(1, len(stream)):
-            with suppress(Invalid):  # It may have neither words nor calls yet.
+            with suppress(Invalid):  # A truncated stream may have no text or calls yet.
                 calls = extract_calls(prepare_reply(stream[:count]).get("metadata"))
                 assert [json.loads(call.arguments) for call in calls if call.name == "cancel"] in ([], [arguments])
 
@@ -302,7 +302,7 @@ def test_openai_style_fragments_wrapped_in_coheres_events_are_found():
     ]
 
 
-def test_gemini_streams_arguments_by_their_paths_and_its_client_may_run_the_call():
+def test_gemini_streamed_arguments_are_assembled_and_automatically_run_calls_are_skipped():
     def respond(part, **more):
         return {"candidates": [{"content": {"role": "model", "parts": [part]}}], **more}
 
@@ -315,7 +315,7 @@ def test_gemini_streams_arguments_by_their_paths_and_its_client_may_run_the_call
     assert read_calls([*chunks, respond({"text": "In Oslo."}, automatic_function_calling_history=history)]) == []
 
 
-def test_a_call_with_broken_or_huge_arguments_or_a_long_id_is_still_a_call():
+def test_a_call_with_invalid_arguments_or_a_long_id_is_still_extracted():
     broken = AIMessage("So.", invalid_tool_calls=[{"id": "a", "name": "track", "args": '{"ci', "error": None}])
     assert list_calls(prepare_reply(broken)["metadata"]) == [{"id": "a", "name": "track", "arguments": '{"ci'}]
     huge = {"type": "tool_use", "id": "a", "name": "write", "input": {"text": "so long " * 200_000}}
@@ -354,7 +354,7 @@ def test_a_stream_with_unknown_events_that_may_contain_text_is_refused():
         convert_reply([{"type": "message_start"}, {"type": "speech_delta", "value": "Hello"}, {"type": "message_stop"}])
 
 
-def test_a_stream_that_failed_before_its_first_word_is_marked():
+def test_a_stream_that_fails_before_any_text_is_marked_as_failed():
     message = convert_reply([{"type": "message_start"}, {"type": "error", "error": "Overloaded"}])
     assert (message["text"], message["metadata"]) == (NO_WORDS, {"mnemolog.unfinished": "failed"})
 

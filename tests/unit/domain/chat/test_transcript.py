@@ -24,11 +24,11 @@ def list_numbers(*rows):
     return [row["number"] for row in order_rows(rows)]
 
 
-def test_a_reply_to_a_question_before_the_page_comes_first():
+def test_a_reply_is_listed_first_if_its_question_is_on_an_earlier_page():
     assert list_numbers(ask(5, 2, "b"), answer(6, 3, "c", make_id(1, "a"))) == [6, 5]
 
 
-def test_a_reply_to_a_question_of_the_same_batch_before_the_page_comes_first():
+def test_a_reply_is_listed_first_if_its_batched_question_is_on_an_earlier_page():
     question = make_id(1, "z")
     assert list_numbers(ask(5, 1, "b"), answer(6, 3, "c", question), answer(8, 4, "d", question)) == [6, 8, 5]
 

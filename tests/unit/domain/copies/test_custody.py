@@ -14,7 +14,7 @@ EVERY_FACT = pytest.mark.parametrize("kind", FACTS.values(), ids=FACTS)
 
 
 @EVERY_FACT
-def test_a_fact_and_its_fields_are_declared(kind: type[Payload]) -> None:
+def test_every_fact_type_and_field_has_a_custody_declaration(kind: type[Payload]) -> None:
     """When you add a fact or a field, declare how it is handled in `mnemolog/domain/copies/custody.py`."""
     assert kind in CUSTODY, f"declare in custody.py what restore, export and erasure do with {kind.__name__}"
     declared = [*CUSTODY[kind].personal.split(), *CUSTODY[kind].other.split()]

@@ -1,4 +1,4 @@
-"""The readable page of a person's data."""
+"""The human-readable page of a user's data export."""
 
 import pytest
 

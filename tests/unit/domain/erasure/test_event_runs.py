@@ -21,7 +21,7 @@ def expire_run(story, *sequences, cutoff=None):
 
 
 @pytest.mark.parametrize("erase_limit", [3, 500], ids=["long session", "short session"])
-def test_a_run_erases_all_facts_of_its_events_and_the_numbering_continues(story, monkeypatch, erase_limit):
+def test_bulk_expiry_erases_all_facts_of_its_events_and_keeps_the_numbering(story, monkeypatch, erase_limit):
     monkeypatch.setattr(ranges, "ERASE_LIMIT", erase_limit)
     story.when(delete_event(story.id("space"), story.id("session"), 0))
 
@@ -32,7 +32,7 @@ def test_a_run_erases_all_facts_of_its_events_and_the_numbering_continues(story,
     assert story.when(add_event()).facts[0].subject == "event/3"
 
 
-def test_the_last_run_also_erases_the_session(story):
+def test_expiring_the_last_events_also_erases_the_session(story):
     session = story.id("session")
     expire_run(story, 0)
     assert expire_run(story, 1, 2).only(SessionErased).ended
@@ -44,7 +44,7 @@ def test_a_soft_deleted_session_keeps_its_grace_period(story):
     assert not expire_run(story, 0, 1, 2).only(SessionErased).ended
 
 
-def test_a_run_with_any_invalid_event_is_rejected_entirely(story, monkeypatch):
+def test_a_bulk_expiry_with_an_invalid_event_is_rejected_entirely(story, monkeypatch):
     young = story.when(add_event()).facts[0]
     expire_run(story, 0, 3, cutoff=young.time).refused(Reason.NOT_DUE)
     expire_run(story, 0, 4).refused(Reason.NOT_FOUND)

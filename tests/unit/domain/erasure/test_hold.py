@@ -51,7 +51,7 @@ def test_guarantee_7_a_hold_protects_a_persons_data_with_an_agent() -> None:
 
 
 def test_guarantee_7_a_hold_protects_a_persons_spaces_and_their_sessions_in_other_spaces() -> None:
-    """A space that contains one of her sessions is protected too."""
+    """A space that contains one of the person's sessions is protected too."""
     line = Pipeline()
     own, support = line.say(create_space("ann")), line.say(create_space("support"))
     inside = line.say(create_session(own, "ann", participants=["bob"]))
@@ -68,7 +68,7 @@ def test_guarantee_7_a_hold_protects_a_persons_spaces_and_their_sessions_in_othe
     line.say(*(close_person(one) for one in held), erase("space", own), erase("space", support))
 
 
-def test_guarantee_7_a_held_person_cannot_be_erased() -> None:
+def test_guarantee_7_a_person_under_legal_hold_cannot_be_erased() -> None:
     """With two holds, both must be released. A released hold cannot be released again."""
     line = Pipeline()
     first, second = (line.say(hold_person(slot=slot_of("acme"), reason="a lawsuit")) for _ in range(2))

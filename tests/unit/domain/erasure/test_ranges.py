@@ -56,7 +56,7 @@ def left(story: Story) -> list[FactRecord]:
 
 
 def taken(records: list[FactRecord]) -> Iterator[tuple[str, Took]]:
-    """Yield the entries of the facts that these records erased."""
+    """Yield an entry for each fact that the given records erased."""
     for record in records:
         fact = decode_fact(record)
         if isinstance(fact.payload, Erased):
@@ -91,13 +91,12 @@ def walk(story: Story) -> None:
 
 
 def session(*, events: int = 3) -> Story:
-    """Begin with a session with events."""
+    """Create a session with some events."""
     story = given(create_space(), lambda s: create_session(s.id("space"), deduplication_key="K", description="d"))
     return story.when(append_events(*where(story), *[event(f"text {n}") for n in range(events)]))
 
 
 def where(story: Story) -> tuple[str, str]:
-    """Return the ids of the newest space and session."""
     return story.id("space"), story.id("session")
 
 

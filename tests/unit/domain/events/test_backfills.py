@@ -1,4 +1,4 @@
-"""Which events get the warning that their `time` is not stored."""
+"""When to warn that an event's `time` attribute is not stored."""
 
 import pytest
 
@@ -24,7 +24,7 @@ QUESTION = {"role": "user", "text": "Hi.", "created": OLD}
         (17, False),
     ],
 )
-def test_a_time_is_old_after_an_hour(time, is_old):
+def test_an_event_counts_as_a_backfill_after_an_hour(time, is_old):
     assert is_undated_backfill(time, read_data("memories.add.v1", {"user": "ann", "text": "Hi."}), ARRIVAL) is is_old
 
 
@@ -40,7 +40,7 @@ def test_a_time_is_old_after_an_hour(time, is_old):
         ),
     ],
 )
-def test_each_part_needs_its_own_date(event_type, data, is_undated):
+def test_a_backfill_counts_as_dated_only_if_every_part_has_a_date(event_type, data, is_undated):
     assert is_undated_backfill(OLD, read_data(event_type, {"user": "ann", **data}), ARRIVAL) is is_undated
 
 

@@ -110,7 +110,7 @@ def make_forms():
 
 
 @pytest.mark.parametrize("form", make_forms())
-def test_every_form_of_an_event_is_the_same_command(form):
+def test_all_encodings_of_an_event_produce_the_same_command(form):
     assert admit(*make_forms()[form]) == admit(inbox_event("1", text="Größe"))
 
 
@@ -133,14 +133,14 @@ def list_wrong_values(schema, definitions, depth=0):
 
 
 @pytest.mark.parametrize("kind", sorted(COMMANDS))
-def test_no_reason_quotes_a_wrong_value(kind):
+def test_rejection_reasons_never_quote_the_invalid_value(kind):
     schema = COMMANDS[kind].model_json_schema()
     for wrong in list_wrong_values(schema, schema["$defs"]):
         with pytest.raises(ValidationError) as refusal:
             COMMANDS[kind].model_validate(wrong | {"zora": 1} if isinstance(wrong, dict) else wrong)
         errors = {error["loc"]: error for error in refusal.value.errors()}
-        # Any of these errors could come first in an otherwise valid command, except that a key is checked before its
-        # value.
+        # Check every error, since any could come first. Skip values with an invalid key, because keys are checked
+        # first.
         for error in [error for where, error in errors.items() if (*where, "[key]") not in errors]:
             assert "zora" not in explain(SimpleNamespace(errors=lambda error=error, **_: [error]))
 
@@ -158,7 +158,7 @@ def test_a_valid_command_that_agents_may_not_send_is_refused(kind, target, parts
 
 
 def test_the_list_of_commands_that_agents_may_send_is_fixed():
-    """Commands are reserved for the server by default, so this list grows only on purpose."""
+    """Commands are server-only by default, so additions to the list must be deliberate."""
     assert {command.__name__ for command in COMMANDS.values() if command.SENDER == "agent"} == {
         *("CreateSpace", "UpdateSpace", "DeleteSpace", "CreateSession", "UpdateSession", "DeleteSession"),
         *("AddEvent", "AppendEvents", "UpdateEvents", "DeleteEvent", "CompleteExtraction", "EraseOwner"),

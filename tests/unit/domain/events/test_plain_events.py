@@ -1,4 +1,4 @@
-"""Events in the vocabulary of the HTTP API: the commands that they become, their errors, and how replies are linked."""
+"""Events in the HTTP API's format: their conversion to commands, their errors, and reply linking."""
 
 import json
 from dataclasses import replace
@@ -104,7 +104,7 @@ def test_a_partial_turn_links_to_its_question_and_a_lone_reply_does_not():
     assert dump_given(list_parts(ANSWER)[0]) == {"role": "ASSISTANT", "content": "In Oslo."}
 
 
-def test_a_message_may_have_a_context_of_its_own():
+def test_a_message_can_list_its_own_sources():
     (answer,) = list_parts(ANSWER | {"given": [SOURCE | {"text": "Oslo"}]}, given=[])
     assert dump_given(answer)["given"] == [SOURCE]
 
@@ -141,7 +141,7 @@ def test_a_memory_has_the_fields_of_the_http_api():
         ("conversation.add.v1", CHAT, "type", f"send {TURN}"),
     ],
 )
-def test_a_dead_letter_names_the_field_and_the_remedy_and_quotes_nothing(kind, data, field, remedy):
+def test_a_dead_letter_names_the_field_and_the_remedy_without_quoting_input(kind, data, field, remedy):
     refusal = admit(kind, data)
     assert (refusal.reason, refusal.detail.startswith(f"{field}: ")) == ("malformed", True), refusal
     assert remedy in refusal.detail
@@ -160,7 +160,7 @@ _VALUES = st.recursive(
 
 
 @for_all(st.lists(st.fixed_dictionaries({}, optional={"role": _WORDS, "content": _VALUES}), max_size=3), _VALUES)
-def test_any_messages_give_a_command_or_an_error_that_quotes_nothing(messages, extra):
+def test_arbitrary_messages_yield_a_command_or_an_error_that_quotes_no_input(messages, extra):
     messages = [message | extra for message in messages] if isinstance(extra, dict) else [*messages, extra]
     try:
         parts, error = list_parts(*messages), ""
@@ -183,7 +183,7 @@ def test_the_published_schema_agrees_with_the_inbox(kind, data):
         assert Draft202012Validator(schema).is_valid(make_event(kind, changed)) == is_admitted == (changed is data)
 
 
-def test_a_subject_as_question_is_stripped_at_the_edge_but_not_in_the_log():
+def test_a_question_prefix_is_stripped_on_input_but_not_when_reading_the_log():
     part = {"role": "ASSISTANT", "content": "x", "question": "message/m1"}
     target = {"agent": "a", "invoker": "ann", "group": "shop"}
     envelope = admit("message.add-message.v1", {"target": target, "parts": [part]})

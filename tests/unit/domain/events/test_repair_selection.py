@@ -35,7 +35,7 @@ def select(*rejected):
     return ids, list(selection.omitted.elements())
 
 
-def test_a_reply_follows_its_question_whichever_is_read_first():
+def test_a_reply_is_selected_with_its_question_in_either_read_order():
     assert select(make_question(), make_reply()) == select(make_reply(), make_question()) == (["q", "r"], [])
 
 
@@ -50,7 +50,7 @@ def test_a_reply_follows_its_question_whichever_is_read_first():
         ([make_question(tenant=None, source="agent/other")], "of other senders"),
     ],
 )
-def test_other_events_are_counted_by_their_cause(rejected, cause):
+def test_unselected_events_are_counted_by_cause(rejected, cause):
     ids, causes = select(*rejected)
     assert "r" not in ids
     assert cause in causes[-1]

@@ -51,7 +51,7 @@ def test_both_encoders_give_the_same_bytes_for_values_without_fractions(value: A
     assert dumps_without_fractions(value) == dumps(value)
 
 
-def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
+def test_neither_encoder_writes_a_lone_surrogate() -> None:
     for encode in (dumps_without_fractions, dumps):
         with pytest.raises(ValueError, match="surrogate"):
             encode({"ce_id": "\ud800"})
@@ -85,7 +85,7 @@ def test_guarantee_10_json_that_cannot_round_trip_is_rejected(raw: bytes) -> Non
 
 @pytest.mark.parametrize(("opening", "closing"), [("[", "]"), ('{"a":', "}")])
 def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> None:
-    """The limit is the same for every interpreter and caller, so decisions cannot depend on either."""
+    """The nesting limit is the same for every interpreter and caller, which keeps decisions deterministic."""
 
     def nested(levels: int) -> str:
         return opening * levels + "1" + closing * levels
@@ -97,8 +97,8 @@ def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> N
     assert len(loads("[" + "[]," * 999 + "[]]")) == 1_000
 
 
-def test_malformed_headers_are_read_as_they_are() -> None:
-    """Reporting them is the audit's job, so reading must not fail."""
+def test_malformed_headers_are_read_without_validation() -> None:
+    """Malformed headers are for the audit to report, so reading them must not fail."""
     assert headers('{"stream":"s","ce_id":"\\ud800"}') == {"stream": "s", "ce_id": "\ud800"}
     with pytest.raises(ValueError, match="Expecting"):
         headers("{")

@@ -177,8 +177,8 @@ def test_harmless_text_is_not_masked(text):
 
 
 @given(st.lists(st.sampled_from([*HARMLESS, *(frame.format(secret) for frame, secret in SECRETS)])))
-def test_masking_twice_changes_nothing(texts):
-    """An import recognises a stored message by masking both."""
+def test_masking_is_idempotent(texts):
+    """An import compares masked texts to recognise messages that are already stored."""
     masked = mask_secrets("\n".join(texts))
     assert mask_secrets(masked) == masked
 
@@ -187,7 +187,7 @@ PIECES = [*"=:\"' \n;&#.(", "DB_PASS", "key", "A", "hunter2!", "is", RANDOM, f"g
 
 
 @given(st.lists(st.sampled_from([*PIECES, *"\uff1a是「»é", "密码", "Passwort"])))
-def test_masking_any_pieces_twice_changes_nothing(pieces):
+def test_masking_is_idempotent_for_arbitrary_input(pieces):
     masked = mask_secrets("".join(pieces))
     assert mask_secrets(masked) == masked
 
@@ -200,5 +200,5 @@ def test_truncating_a_long_text_keeps_both_ends_and_no_partial_secret():
     assert prepare_text(text) == text
 
 
-def test_a_long_run_of_assignments_is_one_secret():
+def test_a_long_run_of_assignments_is_masked_as_one_secret():
     assert mask_secrets("TOKEN=a1" * 10_000 + "(") == "TOKEN=[masked]"

@@ -1,4 +1,4 @@
-"""`normalize_unicode` gives the results of `unicodedata`, and never hands it a long run of marks out of order."""
+"""`normalize_unicode` matches `unicodedata`, but never passes it a long run of unordered combining marks."""
 
 import random
 import sys
@@ -19,7 +19,7 @@ MARKS = [
 
 
 @pytest.mark.parametrize("form", ["NFC", "NFD", "NFKC", "NFKD"])
-def test_the_result_matches_unicodedata(form):
+def test_normalization_matches_unicodedata(form):
     chance = random.Random(form)
     others = "ae\u1ec7\u1fb7\u304b\uff76\u1100\u1161\ufb01\u00a8\u0b47\u0b3e =\u2260\u200d\ud800"
     for _ in range(100):

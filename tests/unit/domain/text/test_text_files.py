@@ -16,7 +16,7 @@ TEXT = '{"name": "Zoë Müller"}\n{"name": "李"}'
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_detectable_encodings_and_all_line_endings_are_read(encoding: str, end: str) -> None:
-    """This includes blocks that end in the middle of a character or a line ending."""
+    """Blocks may end in the middle of a character or a line ending."""
     raw = (TEXT + "\n").replace("\n", end).encode(encoding)
     assert text_of(raw) == TEXT
     for size in (4, 5, 7):
@@ -48,14 +48,14 @@ def test_a_legacy_code_page_is_rejected_with_a_location_unless_it_is_specified()
     ],
 )
 def test_invalid_json_is_reported_by_its_cause_without_quoting_it(raw: bytes, says: str) -> None:
-    """The file may hold a secret."""
+    """The file may contain a secret."""
     with pytest.raises(Malformed, match=says) as refused:
         json_of(raw)
     assert "hidden" not in str(refused.value)
     assert refused.value.__cause__ is None
 
 
-def test_random_bytes_give_lines_or_raise_malformed() -> None:
+def test_random_bytes_either_decode_or_raise_malformed() -> None:
     chance = random.Random(23)
     refused = 0
     marks = [b"", b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\xff\xfe\0\0", b"{", b"{\0"]

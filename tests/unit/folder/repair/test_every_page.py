@@ -1,4 +1,4 @@
-"""Each kind of page of a folder with a random history is damaged in turn, and `repair` brings the same state back."""
+"""Damage each kind of database page in turn, and check that `repair` recovers the same state."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ STATE = (
 
 
 async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bool) -> None:
-    """Fill a folder with what the simulation's clients say, and a text that needs overflow pages."""
+    """Fill a folder with simulated client traffic and a text that needs overflow pages."""
     folder, clients = FolderFiles(path), Clients(random.Random(seed), may_be_late=True)
     log, snapshot = folder.log(), folder.connection()
     sequencer = SequencerLoop(log, lambda: SqliteSnapshot(snapshot, Rules()), Rules())
@@ -69,19 +69,17 @@ async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bo
 
 
 def query(folder: Path, sql: str) -> list[Any]:
-    """Run a query directly in SQLite."""
     with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
         return database.execute(sql).fetchall()
 
 
 def read_facts(folder: Path) -> dict[str, tuple[bytes, bytes]]:
-    """Return the stored bytes of each fact."""
     rows = query(folder, "SELECT key, headers, value FROM facts WHERE value IS NOT NULL")
     return {key: (headers, value) for key, headers, value in rows if key != CONTROL_KEY}
 
 
 def read_state(folder: Path) -> dict[str, dict[str, Any]]:
-    """Return the rows of everything that a reader can reach."""
+    """Return all rows that are visible to readers."""
     rows = {key: json.loads(unpack_row(fields)) for key, fields in query(folder, "SELECT key, fields FROM view_rows")}
     return {
         key: {name: row[name] for name in STATE if row.get(name)}
@@ -128,7 +126,7 @@ def check_losses_are_named(original: Path, repaired: Path, report: RepairReport)
     for key, (headers, value) in read_facts(original).items():
         if key.rpartition("@")[0] not in named:
             assert after[key][1] == value
-            assert named or after[key][0] == headers  # beside a lost erasure, a replayed fact may get another ordinal
+            assert named or after[key][0] == headers  # a lost erasure can shift a replayed fact's ordinal
     return named
 
 
@@ -141,7 +139,7 @@ def check_state_is_back(original: Path, repaired: Path) -> None:
 
 
 SEEDS = [3]
-"""This seed gives much learning, undoing and erasing. Add seeds to try more."""
+"""This seed produces plenty of learning, undos and erasures. Add seeds for more coverage."""
 ROUNDS = 120
 
 
@@ -161,7 +159,9 @@ def test_damage_outside_the_facts_table_loses_nothing(tmp_path: Path, seed: int)
 
 @pytest.mark.parametrize("keep_commands", [True, False], ids=["commands kept", "commands expired"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_state_survives_the_loss_of_any_page_of_facts(tmp_path: Path, seed: int, *, keep_commands: bool) -> None:
+def test_repair_recovers_the_state_after_losing_any_page_of_facts(
+    tmp_path: Path, seed: int, *, keep_commands: bool
+) -> None:
     """Facts are rebuilt exactly from their commands, or else recovered from the views."""
     original, dice, replayed = tmp_path / "original", random.Random(seed), 0
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=keep_commands))
@@ -177,7 +177,7 @@ def test_the_state_survives_the_loss_of_any_page_of_facts(tmp_path: Path, seed: 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_facts_lost_together_with_their_index_are_recovered_from_the_views(tmp_path: Path, seed: int) -> None:
-    """Nothing in the log then shows that a stream had another fact, such as the one that deleted it."""
+    """With the index lost too, the log cannot show that a stream had a later fact, such as its deletion."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=False))
     pages = list_pages(original)

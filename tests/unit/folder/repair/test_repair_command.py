@@ -28,7 +28,7 @@ SECRET = "Bob's diagnosis"
 
 @pytest.fixture(scope="module")
 def originals(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the data folders `closed` and `killed`; the second has its notes in the write-ahead log."""
+    """Create the data folders `closed` and `killed`. In `killed`, the notes are still in the write-ahead log."""
     base = tmp_path_factory.mktemp("originals")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MNEMOLOG_MODEL", "hashing")
@@ -54,12 +54,10 @@ def _folders(originals: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 
 def read_files(folder: str) -> dict[Path, bytes]:
-    """Return every file below a folder."""
     return {path: path.read_bytes() for path in Path(folder).rglob("*") if path.is_file()}
 
 
 def list_texts(folder: str) -> set[str]:
-    """Return the texts of all memories."""
     with Memory(folder) as memory:
         return {entry.text for entry in memory.list()}
 
@@ -82,7 +80,7 @@ def zero_pages(*marks: bytes) -> None:
 
 @pytest.fixture
 def repair(capsys: pytest.CaptureFixture[str]) -> Callable[..., str]:
-    """Return a function that repairs a folder into `new`, checks what must always hold, and returns the report."""
+    """Return a function that repairs a folder into `new`, checks the invariants, and returns the report."""
 
     def run(folder: str, *options: str) -> str:
         before = read_files(folder)
@@ -100,7 +98,7 @@ def repair(capsys: pytest.CaptureFixture[str]) -> Callable[..., str]:
 
 @pytest.mark.parametrize("folder", ["closed", "killed"])
 def test_an_intact_folder_is_copied_with_its_key_and_settings(repair: Callable[..., str], folder: str) -> None:
-    """The killed one still has the erased text in a page that its write-ahead log replaces."""
+    """In the killed folder, the erased text is still in a page that the write-ahead log replaces."""
     assert (SECRET.encode() in Path(folder, "mnemolog.db").read_bytes()) == (folder == "killed")
     assert "nothing is lost" in repair(folder)
     assert WINDOWS or stat.S_IMODE(Path("new").stat().st_mode) == 0o700
@@ -144,7 +142,7 @@ def test_a_read_that_hits_a_damaged_page_suggests_a_repair(caplog: pytest.LogCap
 
 
 def test_a_rebuild_does_not_replace_intact_views_from_an_altered_log(capsys: pytest.CaptureFixture[str]) -> None:
-    """The views may have the last good copy."""
+    """The views may contain the last intact copy of the data."""
     execute("UPDATE facts SET value = CAST(replace(value, 'Note 15.', 'Nope 15.') AS BLOB)")
     assert main(["projections", "rebuild", "--data", "closed"]) == 1
     assert "mnemolog repair" in capsys.readouterr().err
@@ -152,7 +150,7 @@ def test_a_rebuild_does_not_replace_intact_views_from_an_altered_log(capsys: pyt
 
 
 def test_an_upgrade_that_finds_damage_keeps_the_old_views(repair: Callable[..., str]) -> None:
-    """The repair can then still use them."""
+    """The old views remain available for a repair."""
     execute("UPDATE view_meta SET value = '8' WHERE name = 'version'")
     execute("UPDATE commands SET value = NULL")
     zero_pages(b"Note 15.", b'"salt"')
@@ -162,7 +160,7 @@ def test_an_upgrade_that_finds_damage_keeps_the_old_views(repair: Callable[..., 
     assert list_texts("new") == NOTES
 
 
-def test_a_changed_byte_is_detected_and_corrected(repair: Callable[..., str]) -> None:
+def test_a_corrupted_byte_is_detected_and_corrected(repair: Callable[..., str]) -> None:
     """No page looks damaged, but the fact does not continue its chain."""
     execute("UPDATE facts SET value = CAST(replace(value, 'Note 15.', 'Nope 15.') AS BLOB)")
     report = json.loads(repair("closed", "--json"))
@@ -170,10 +168,10 @@ def test_a_changed_byte_is_detected_and_corrected(repair: Callable[..., str]) ->
     assert list_texts("new") == NOTES
 
 
-def test_a_replayed_message_does_not_take_the_place_of_one_whose_command_is_gone(repair: Callable[..., str]) -> None:
-    """An erasure empties the command of "second".
+def test_repair_keeps_message_order_when_a_messages_command_is_gone(repair: Callable[..., str]) -> None:
+    """An erasure clears the command that added "second".
 
-    The remaining gap prevents the chain from detecting a wrong replay.
+    Because of the resulting gap, the chain cannot detect an incorrect replay.
     """
     with Memory("closed") as memory:
         talk = memory.conversation("trip", user="ann")
@@ -202,10 +200,10 @@ def test_the_report_names_exactly_the_memories_that_are_gone(repair: Callable[..
 
 
 @pytest.mark.parametrize("find", [bytes.find, bytes.rfind], ids=["in the commands", "in the views"])
-def test_a_truncated_file_is_repaired_with_the_pages_that_it_still_has(
+def test_a_truncated_file_is_repaired_from_its_remaining_pages(
     repair: Callable[..., str], find: Callable[..., int]
 ) -> None:
-    """SQLite refuses such a file altogether."""
+    """SQLite refuses to open a truncated file."""
     database = Path("closed/mnemolog.db")
     size = find(database.read_bytes(), b"Note 25.")
     os.truncate(database, size)
@@ -218,7 +216,7 @@ def test_a_truncated_file_is_repaired_with_the_pages_that_it_still_has(
     "start", [0, 32 + 3 * (24 + PAGE), 32 + 3 * (24 + PAGE) + 100], ids=["header", "frame", "page"]
 )
 def test_damage_in_the_write_ahead_log_does_not_lose_later_commits(repair: Callable[..., str], start: int) -> None:
-    """SQLite would drop all of them, including the erasure."""
+    """SQLite would drop all commits after the damage, including the erasure."""
     with Path("killed/mnemolog.db-wal").open("r+b") as log:
         log.seek(start)
         log.write(bytes(range(1, 33)))

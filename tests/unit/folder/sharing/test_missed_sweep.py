@@ -44,7 +44,7 @@ def original(tmp_path_factory):
 
 @pytest.fixture
 def data(original, tmp_path, monkeypatch):
-    """A closed folder, all of whose data is overdue."""
+    """Return a closed folder in which all data is past its retention period."""
     now = clock.SteadyClock().now
     monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: now() + 40 * DAY))
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
@@ -86,7 +86,7 @@ def resume_when_awaited(sweep, monkeypatch):
 
 
 @pytest.mark.parametrize("name", RECALLS)
-def test_a_prompt_or_search_waits_for_the_sweep(data, sweep, monkeypatch, caplog, name):
+def test_prompts_and_searches_wait_for_an_overdue_retention_sweep(data, sweep, monkeypatch, caplog, name):
     resume_when_awaited(sweep, monkeypatch)
     with Memory(data) as memory:
         assert "OLD7" not in repr(RECALLS[name](memory))
@@ -104,7 +104,9 @@ def test_the_asynchronous_client_waits_for_the_sweep(data, sweep, monkeypatch):
 
 
 @pytest.mark.parametrize(("patience", "wait_seconds"), [(0, 9_000), (0.1, 9_000), (9_000, 0.1)])
-def test_a_call_proceeds_with_one_warning_after_its_deadline(data, sweep, monkeypatch, caplog, patience, wait_seconds):
+def test_a_call_proceeds_with_a_warning_if_the_sweep_outlasts_its_deadline(
+    data, sweep, monkeypatch, caplog, patience, wait_seconds
+):
     monkeypatch.setattr(missed_sweep, "WAIT_SECONDS", wait_seconds)
     with Memory(data, patience=patience) as memory:
         assert all("OLD7" in repr(recall(memory)) for recall in RECALLS.values())
@@ -112,7 +114,7 @@ def test_a_call_proceeds_with_one_warning_after_its_deadline(data, sweep, monkey
     assert caplog.text.count(WARNING) == 1
 
 
-def test_plain_reads_and_writes_do_not_wait(data, sweep, monkeypatch):
+def test_plain_reads_and_writes_do_not_wait_for_the_sweep(data, sweep, monkeypatch):
     resume_when_awaited(sweep, monkeypatch)
     with Memory(data) as memory:
         assert memory.get(memory.add("Likes tea.", **OWNER).id) in memory.list(**OWNER)
@@ -121,13 +123,13 @@ def test_plain_reads_and_writes_do_not_wait(data, sweep, monkeypatch):
     assert not sweep.resume.is_set()
 
 
-def test_no_call_waits_if_nothing_is_due(tmp_path, caplog):
+def test_no_call_waits_if_no_sweep_is_due(tmp_path, caplog):
     with Memory(tmp_path, model="hashing", patience=0) as memory:
         assert not RECALLS["search"](memory)
     assert WARNING not in caplog.text
 
 
-def test_a_program_that_ends_at_once_finishes_the_sweep(data, monkeypatch):
+def test_a_short_lived_program_still_finishes_the_sweep(data, monkeypatch):
     monkeypatch.setattr(missed_sweep, "CLOSING_SECONDS", 60)
     Memory(data).close()
     assert not [name for name, content in read_files(data) if b"OLD7" in content]
@@ -147,7 +149,9 @@ def test_an_interrupted_sweep_reports_what_it_has_deleted(data, sweep, run):
 
 
 @pytest.mark.parametrize("is_guest", [True, False])
-def test_a_hook_stores_its_turn_and_gives_no_context(data, sweep, monkeypatch, request, is_guest):
+def test_a_hook_stores_its_turn_but_returns_no_context_during_an_overdue_sweep(
+    data, sweep, monkeypatch, request, is_guest
+):
     monkeypatch.setattr(caller, "_SWEEP_SECONDS", 0.05)
     if is_guest:
         request.addfinalizer(Memory(data).close)

@@ -1,4 +1,4 @@
-"""Several programs on one folder."""
+"""Tests for several programs sharing one data folder."""
 
 import asyncio
 import itertools
@@ -60,7 +60,7 @@ def search_files(folder, text):
     return [path.name for path in folder.glob("*.db*") if not path.name.endswith("shm") and text in path.read_bytes()]
 
 
-def test_a_guest_takes_over_from_a_holder_that_is_killed_during_its_calls(folder, start):
+def test_a_second_process_takes_over_when_the_folder_owner_is_killed_mid_call(folder, start):
     holder = start("-c", HOLD)
     texts = [f"note {n:03}" for n in range(60)]
     with Memory(folder) as memory, ThreadPoolExecutor(6) as threads:
@@ -73,7 +73,7 @@ def test_a_guest_takes_over_from_a_holder_that_is_killed_during_its_calls(folder
         assert database.execute("SELECT count(*) FROM facts WHERE stream LIKE '%/memory/%'").fetchone() == (61,)
 
 
-def test_a_guest_loads_nothing_of_the_service(folder, start):
+def test_a_process_that_joins_an_open_folder_imports_no_server_dependencies(folder, start):
     report = "print(memory.search('tea', user='ann')[0].text, {'numpy', 'sqlite3', 'starlette'} & set(sys.modules))"
     with Memory(folder) as memory:
         memory.add("tea", user="ann")
@@ -81,7 +81,7 @@ def test_a_guest_loads_nothing_of_the_service(folder, start):
 
 
 @pytest.mark.parametrize("killed", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_what_a_guest_has_erased_is_in_no_file_once_it_has_closed(folder, start, killed):
+def test_data_erased_by_a_connected_process_is_gone_from_disk_after_it_closes(folder, start, killed):
     holder = start("-c", HOLD)
 
     async def forget():
@@ -98,7 +98,7 @@ def test_what_a_guest_has_erased_is_in_no_file_once_it_has_closed(folder, start,
 
 
 @posix
-def test_a_holder_that_cannot_serve_guests_is_reported_and_stays_the_only_writer(folder, start, monkeypatch):
+def test_an_incompatible_or_suspended_folder_owner_is_reported_and_keeps_the_lock(folder, start, monkeypatch):
     holder = start("-c", HOLD)
     with pytest.raises(FolderInUse, match="model hashing, not other"):
         Memory(folder, model="other")
@@ -117,7 +117,7 @@ def test_a_holder_that_cannot_serve_guests_is_reported_and_stays_the_only_writer
 
 
 @posix
-def test_a_forked_process_becomes_a_guest_and_outlives_its_parent(folder, start):
+def test_a_forked_process_connects_to_the_folder_and_outlives_its_parent(folder, start):
     program = """
 memory.add("parent", user="ann")
 memory.search("parent", user="ann")
@@ -139,7 +139,7 @@ print(*sorted(hit.text for hit in memory.search("parent", user="ann", mode="mean
 
 
 @pytest.mark.slow
-def test_greenlets_share_a_memory(start):
+def test_gevent_greenlets_can_share_a_memory_client(start):
     pytest.importorskip("gevent")
     program = """
 gevent.joinall([gevent.spawn(memory.add, f"tea {n}", user="ann") for n in range(20)], raise_error=True)
@@ -168,7 +168,7 @@ def test_a_server_takes_over_a_folder_from_a_program_and_shows_the_same_data(fol
     with Memory(folder) as memory:
         server = start("-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data")
         line = next(line for line in server.stdout if b"MNEMOLOG_TOKEN" in line).decode()
-        url, token = re.findall(r"='?([^\s']+)", line)  # The line is for PowerShell on Windows.
+        url, token = re.findall(r"='?([^\s']+)", line)  # Windows uses PowerShell syntax.
         memory.add("by the folder", user="ann")
         with Memory(url, token=token) as remote:
             remote.add("by the server", user="ann")
@@ -197,7 +197,7 @@ def test_guarantee_9_a_removed_folder_rejects_writes_and_can_be_recreated(folder
     with Memory(folder) as old:
         old.add("old", user="ann")
         old.search("old", user="ann")
-        shutil.rmtree(folder.rename(folder.with_name("trash")))  # in one step: the index may be adding files
+        shutil.rmtree(folder.rename(folder.with_name("trash")))  # rename first: the index may be adding files
         with pytest.raises(Unavailable, match="was removed"):
             old.add("lost", user="ann")
         with Memory(folder) as new:

@@ -18,12 +18,10 @@ ODD = "p%2B ss:w+\xf6rd"
 
 
 def basic(client: str, secret: str, encoding: str = "utf-8") -> dict[str, str]:
-    """Return an HTTP Basic authorization header."""
     return {"authorization": "Basic " + base64.b64encode(f"{client}:{secret}".encode(encoding)).decode()}
 
 
 def claims(response: Any) -> dict[str, Any]:
-    """Return the claims of the token in a response."""
     options: Any = {"verify_exp": False}
     found: dict[str, Any] = jwt.decode(response.json()["access_token"], KEY, ["HS256"], options)
     return found
@@ -32,7 +30,7 @@ def claims(response: Any) -> dict[str, Any]:
 # ---- /oauth/token ----------------------------------------------------------------------------------------------------
 
 
-def test_both_credential_styles_get_a_token() -> None:
+def test_both_form_and_basic_auth_credentials_obtain_a_token() -> None:
     """The newer SDK sends its credentials in the form, the older one as HTTP Basic."""
     server = Server()
     for response in (
@@ -111,7 +109,7 @@ def test_the_host_name_selects_the_subscriber() -> None:
     assert (refused.status_code, refused.json()["error"]) == (401, "invalid_client")
 
 
-def test_unavailable_credentials_give_503_instead_of_a_refusal() -> None:
+def test_an_unavailable_credential_store_returns_503_instead_of_rejecting_the_client() -> None:
     response = Server(World(away=True)).send("POST", "/oauth/token", data=FORM)
     assert (response.status_code, response.json()["error"]) == (503, "temporarily_unavailable")
 
@@ -137,7 +135,7 @@ def test_a_revoked_or_replaced_client_is_rejected_immediately(rows: list[Any]) -
     assert response.json()["error"]["message"]
 
 
-def test_a_token_has_its_clients_current_rights() -> None:
+def test_a_token_reflects_its_clients_current_permissions() -> None:
     """Only an admin client may change the retention policy. Others get 403, which no SDK retries."""
     server = Server(World(clients_by_id={"planner": [client_row(admin=False)]}))
     response = server.sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": 1})
@@ -169,7 +167,7 @@ def forged() -> list[str]:
 
 
 @pytest.mark.parametrize("header", forged())
-def test_a_forged_token_is_401_on_v1(header: str) -> None:
+def test_a_forged_token_returns_401_on_v1(header: str) -> None:
     """The response needs a body, because an empty one would look like success."""
     response = Server().send("GET", "/v1/memories", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
@@ -177,7 +175,7 @@ def test_a_forged_token_is_401_on_v1(header: str) -> None:
 
 
 @pytest.mark.parametrize("header", forged())
-def test_a_forged_token_is_401_on_api_v2(header: str) -> None:
+def test_a_forged_token_returns_401_on_api_v2(header: str) -> None:
     response = Server().send("GET", "/api/v2/version/", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
     assert isinstance(response.json()["detail"], str)

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
     "host", ["localhost:8080", "127.0.0.1:8080", "[::1]:8080", "mnemolog", "acme.localhost", "host.docker.internal"]
 )
 def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
-    """Programs send no `Origin`. Browsers send one with each write, so the server's own origin is allowed."""
+    """Only browsers send `Origin`. They send it with each write, so the server's own origin must be allowed."""
     server = Server(no_auth=True)
     for headers in ({"host": host}, {"host": host, "origin": f"http://{host}"}):
         assert server.send("GET", "/v1/memories", headers=headers).status_code == 200
@@ -37,7 +37,7 @@ def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
     ],
 )
 def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, str]) -> None:
-    """This covers other origins and DNS rebinding. Servers with authentication rely on the credential instead."""
+    """Both cross-origin requests and DNS rebinding are blocked. Servers with authentication rely on credentials."""
     server = Server(no_auth=True)
     erasure: Any = {"content": '{"kind": "tenant"}', "headers": {"content-type": "text/plain"} | headers}
     assert server.send("POST", "/v1/admin/erasures", **erasure).status_code == 403
@@ -49,7 +49,7 @@ def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, st
 
 
 def test_a_server_that_is_open_to_the_network_accepts_any_host_name() -> None:
-    """Clients may use their own names for it. Pages from other origins are still refused."""
+    """Clients may reach the server under any name. Pages from other origins are still refused."""
     server = Server(no_auth=True, no_auth_anywhere=True)
     host = {"host": "memory.example.com"}
     for headers, status in (

@@ -50,7 +50,7 @@ def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
     ],
 )
 def test_with_a_zone_the_first_label_of_the_host_selects_the_tenant(host: str, tenant: str | None) -> None:
-    """The zone, an IP address or a single label means the provider. Another label means a subscriber."""
+    """The zone itself, an IP address or a single label selects the provider. Any other label selects a subscriber."""
     assert resolve_token_tenant(client_row(identity_zone="provider"), host) == tenant
 
 

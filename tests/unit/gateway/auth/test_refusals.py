@@ -25,7 +25,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
                 wrong = {"authorization": "Bearer a guess"}
                 assert (await http.get("/v1/memories", headers=wrong)).status_code == 401
                 assert (await http.post("/oauth/token", data=FORM)).status_code == 401
-                assert (await http.get("/v1/memories")).status_code == 401  # a missing credential is not a guess
+                assert (await http.get("/v1/memories")).status_code == 401  # missing credentials are not logged
         loop = asyncio.get_running_loop()
         for handle in loop._scheduled:  # type: ignore[attr-defined]
             if RefusalLog.__name__ in repr(handle):
@@ -36,7 +36,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
 
 
 def test_refused_credentials_are_logged_with_their_address(caplog: pytest.LogCaptureFixture) -> None:
-    """The first is logged immediately, and the rest of that minute in one line. The credentials are not logged."""
+    """The first refusal is logged at once, and the rest of that minute's in one line. Credentials are never logged."""
     first, rest = asked(caplog, ["192.0.2.1", "192.0.2.2"], Server())
     assert first == "a credential from 192.0.2.1 was refused"
     assert rest == "3 more credentials were refused within 60 s: 2 from 192.0.2.2, 1 from 192.0.2.1"
@@ -50,7 +50,7 @@ def test_a_flood_from_many_addresses_is_logged_in_one_line(caplog: pytest.LogCap
     assert rest.endswith("and more from 20 other addresses")
 
 
-def test_reasons_are_summarized_too(caplog: pytest.LogCaptureFixture) -> None:
+def test_refusal_reasons_are_summarized_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     """Only a few distinct reasons are listed, so that they cannot fill the log."""
 
     async def story() -> None:

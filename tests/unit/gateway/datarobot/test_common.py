@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 # ---- spaces ----------------------------------------------------------------------------------------------------------
 
 
-def test_the_version_is_one_that_every_client_accepts() -> None:
+def test_the_reported_api_version_is_accepted_by_every_client() -> None:
     """Clients check the version first. 2.49 avoids warnings from both SDK versions."""
     assert Server().api("GET", "version/").json()["versionString"] == "2.49.0"
 
@@ -78,7 +78,7 @@ def test_a_space_is_created_updated_listed_and_deleted() -> None:
         ("llmModelName", ["x"]),
     ],
 )
-def test_a_space_field_beyond_its_limit_is_422(field: str, value: Any) -> None:
+def test_a_space_field_beyond_its_limit_returns_422(field: str, value: Any) -> None:
     server = Server()
     response = server.api("POST", "memory/new/", json={field: value})
     assert response.status_code == 422
@@ -90,7 +90,7 @@ def test_a_space_field_beyond_its_limit_is_422(field: str, value: Any) -> None:
 @pytest.mark.parametrize(
     "query", ["limit=0", "limit=101", "limit=x", "offset=-1", "limit=", "offset=1e3", "offset=%FF"]
 )
-def test_a_page_out_of_range_is_422(query: str) -> None:
+def test_a_page_out_of_range_returns_422(query: str) -> None:
     server = Server()
     assert server.api("GET", f"memory/?{query}").status_code == 422
     assert server.api("GET", f"{space_of(server)}sessions/?{query}").status_code == 422
@@ -151,8 +151,8 @@ def test_a_session_is_created_updated_listed_and_deleted() -> None:
 @pytest.mark.parametrize(
     ("header", "version"), [('"3"', 3), ("3", 3), ('W/"3"', 3), (" 3 ", 3), ("*", None), (None, None)]
 )
-def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int | None) -> None:
-    """One SDK quotes `If-Match`, another does not, and the third sends none, in which case the last writer wins."""
+def test_the_if_match_header_is_accepted_with_or_without_quotes(header: str | None, version: int | None) -> None:
+    """One SDK quotes `If-Match` and another does not. A third omits it, in which case the last writer wins."""
     server = Server(World(answer=lambda _: Rejected(Reason.VERSION_MISMATCH, "Session version mismatch: …")))
     headers = {} if header is None else {"if-match": header}
     response = server.api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/", json={"description": "d"}, headers=headers)
@@ -162,8 +162,8 @@ def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int
 
 
 @pytest.mark.parametrize("header", ["abc", '"3', "-1", "", "1.0", "9" * 30, '"1", "2"'])
-def test_a_malformed_if_match_is_422_rather_than_ignored(header: str) -> None:
-    """Ignoring it could overwrite another writer's change."""
+def test_a_malformed_if_match_header_returns_422(header: str) -> None:
+    """Ignoring the header could overwrite another writer's change."""
     server = Server()
     path = session_of(server)
     sent = len(server.world.envelopes)
@@ -198,7 +198,7 @@ def test_a_patch_without_known_fields_changes_nothing() -> None:
         ({"lifecycleStrategies": [7]}, ["lifecycleStrategies", 0]),
     ],
 )
-def test_an_invalid_session_field_is_422_with_its_location(change: dict[str, Any], loc: list[Any]) -> None:
+def test_an_invalid_session_field_returns_422_with_its_location(change: dict[str, Any], loc: list[Any]) -> None:
     server = Server()
     body = {"participants": ["ada"], "lifecycleStrategies": [], **change}
     response = server.api("POST", f"memory/{SPACE}/sessions/", json=body)
@@ -207,7 +207,7 @@ def test_an_invalid_session_field_is_422_with_its_location(change: dict[str, Any
     assert server.world.envelopes == []
 
 
-def test_strategies_cannot_be_emptied() -> None:
+def test_a_sessions_strategy_list_cannot_be_emptied() -> None:
     server = Server()
     assert server.api("PATCH", session_of(server), json={"lifecycleStrategies": []}).status_code == 422
 
@@ -228,7 +228,7 @@ def test_session_filters_are_passed_to_the_query(query: str, wanted: SessionFilt
     assert server.world.filters == [wanted]
 
 
-def test_a_short_description_filter_is_422() -> None:
+def test_a_description_filter_that_is_too_short_returns_422() -> None:
     server = Server()
     assert server.api("GET", f"{space_of(server)}sessions/?description=ab").status_code == 422
 
@@ -245,7 +245,7 @@ def test_a_short_description_filter_is_422() -> None:
         f"memory/x/sessions/{'y' * 300}/",
     ],
 )
-def test_a_missing_or_malformed_id_is_404(method: str, path: str) -> None:
+def test_a_missing_or_malformed_id_returns_404(method: str, path: str) -> None:
     response = Server().api(method, path, **({"json": {"description": "d"}} if method == "PATCH" else {}))
     assert response.status_code == 404
     assert isinstance(detail(response), str)

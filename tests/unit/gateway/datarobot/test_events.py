@@ -61,7 +61,7 @@ def test_an_event_is_created_updated_listed_and_deleted() -> None:
         ({"type": 7}, ["type"]),
     ],
 )
-def test_an_invalid_event_field_is_422_alone_and_in_a_batch(change: dict[str, Any], loc: list[Any]) -> None:
+def test_an_invalid_event_field_returns_422_alone_and_in_a_batch(change: dict[str, Any], loc: list[Any]) -> None:
     server = Server()
     path = f"memory/{SPACE}/sessions/{SESSION}/events/"
     one = server.api("POST", path, json={**EVENT, **change})
@@ -72,7 +72,7 @@ def test_an_invalid_event_field_is_422_alone_and_in_a_batch(change: dict[str, An
     assert server.world.envelopes == []
 
 
-def test_a_batch_is_answered_in_order() -> None:
+def test_batch_results_are_returned_in_order() -> None:
     server = Server()
     path = session_of(server) + "events/"
     sent = len(server.world.envelopes)
@@ -107,7 +107,7 @@ def test_a_batch_is_answered_in_order() -> None:
         [{"sequenceId": 0, "type": "x", "createdAt": 7}],
     ],
 )
-def test_an_invalid_batch_is_422(events: Any) -> None:
+def test_an_invalid_batch_returns_422(events: Any) -> None:
     server = Server()
     path = f"memory/{SPACE}/sessions/{SESSION}/events/batch/"
     for body in ({"events": events}, {}):
@@ -116,12 +116,12 @@ def test_an_invalid_batch_is_422(events: Any) -> None:
 
 
 @pytest.mark.parametrize("body", [{}, {"x": 1}, {"createdAt": "2026-01-01T00:00:00Z"}, {"sequenceId": 1}])
-def test_an_event_patch_without_a_change_is_422(body: dict[str, Any]) -> None:
+def test_an_empty_event_patch_returns_422(body: dict[str, Any]) -> None:
     assert Server().api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json=body).status_code == 422
 
 
 @pytest.mark.parametrize("token", ["x", "", "2026-13-01T00:00:00Z", "0", "9" * 50])
-def test_a_token_that_is_not_a_timestamp_is_422(token: str) -> None:
+def test_a_token_that_is_not_a_timestamp_returns_422(token: str) -> None:
     path = f"memory/{SPACE}/sessions/{SESSION}/events/0/"
     response = Server().api("PATCH", path, json={"type": "x"}, params={"createdAt": token})
     assert response.status_code == 422
@@ -129,7 +129,7 @@ def test_a_token_that_is_not_a_timestamp_is_422(token: str) -> None:
 
 
 @pytest.mark.parametrize("sequence", ["x", "-1", "1.0", "9" * 40, "%C2%B2", "00x"])
-def test_a_malformed_sequence_id_is_404(sequence: str) -> None:
+def test_a_malformed_sequence_id_returns_404(sequence: str) -> None:
     path = f"memory/{SPACE}/sessions/{SESSION}/events/{sequence}/"
     assert Server().api("PATCH", path, json={"type": "x"}).status_code == 404
     assert Server().api("DELETE", path).status_code == 404
@@ -145,7 +145,7 @@ def test_a_malformed_sequence_id_is_404(sequence: str) -> None:
     ],
 )
 def test_a_rejections_text_reaches_the_client_verbatim(reason: Reason, status: int) -> None:
-    """The SDK branches on this text."""
+    """The SDK's behaviour depends on the exact error text."""
     server = Server(World(answer=lambda _: Rejected(reason, "Patch of incorrect version of event")))
     response = server.api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json={"type": "x"})
     assert response.status_code == status
@@ -172,8 +172,8 @@ def test_event_filters_and_paging_are_passed_to_the_query(
 
 
 @pytest.mark.parametrize("query", ["lastN=0", "lastN=101", "lastN=x", "lastN=5&offset=0"])
-def test_an_invalid_last_n_is_422(query: str) -> None:
-    """`lastN` goes from 1 to 100 and excludes `offset`."""
+def test_an_invalid_last_n_parameter_returns_422(query: str) -> None:
+    """`lastN` must be between 1 and 100, and cannot be combined with `offset`."""
     server = Server()
     assert server.api("GET", f"{session_of(server)}events/?{query}").status_code == 422
 

@@ -62,7 +62,7 @@ def test_the_history_of_a_memory_an_owner_and_a_command_is_served(pipeline: Any)
     assert (gone["erased"]["command"], erased["took"]) == ("command-4", 1)
 
 
-def test_state_and_search_answer_as_of_a_past_time(pipeline: Any) -> None:
+def test_audit_state_and_search_can_be_queried_as_of_a_past_time(pipeline: Any) -> None:
     server = served(pipeline)
     then = to_text(NOON + 3_000)
     state = got(server, "state", agentID="bot", invokerID="ann", asOf=to_text(NOON + 1_000))
@@ -124,7 +124,7 @@ def test_guarantee_8_an_auditor_sees_only_their_own_tenant(pipeline: Any) -> Non
         "/audit/state?asOf=2026-01-01&command=y",
     ],
 )
-def test_guarantee_10_a_malformed_audit_query_is_400(pipeline: Any, path: str) -> None:
+def test_guarantee_10_a_malformed_audit_query_returns_400(pipeline: Any, path: str) -> None:
     response = served(pipeline).sap("GET", path)
     assert response.status_code == 400
     assert response.json()["error"]["message"]
@@ -179,7 +179,7 @@ class RecordingEmbedder(HashingEmbedder):
         return super().embed(texts)
 
 
-def test_a_text_is_embedded_once() -> None:
+def test_historical_searches_embed_each_text_only_once() -> None:
     """Vectors are cached, so a second search embeds only the query."""
     pipeline = Pipeline()
     for text in ("likes tea", "likes tea", "likes cats"):

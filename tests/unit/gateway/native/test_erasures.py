@@ -23,7 +23,7 @@ MEMORY = {"agentID": "a", "invokerID": "b", "content": "text"}
     ("path", "body"),
     [(PREVIEW, {"memoryDays": 1}), *((path, {"kind": "tenant"}) for path in (ERASURES, f"{ERASURES}/preview"))],
 )
-def test_tenant_wide_operations_need_their_own_right(path: str, body: dict[str, Any]) -> None:
+def test_tenant_wide_operations_require_a_separate_permission(path: str, body: dict[str, Any]) -> None:
     world = World(clients_by_id={"planner": [client_row(admin=False)]})
     server = Server(world)
     assert server.sap("POST", path, json=body).status_code == 403
@@ -95,13 +95,13 @@ def test_an_entity_is_erased_by_its_id_and_an_owner_by_agent_and_user() -> None:
         {},
     ],
 )
-def test_guarantee_10_an_ambiguous_erasure_request_is_400(body: dict[str, Any]) -> None:
+def test_guarantee_10_an_ambiguous_erasure_request_returns_400(body: dict[str, Any]) -> None:
     server = Server()
     assert server.sap("POST", ERASURES, json=body).status_code == 400
     assert not server.world.envelopes
 
 
-def test_a_preview_of_an_erasure_counts_and_takes_nothing() -> None:
+def test_an_erasure_preview_returns_counts_and_erases_nothing() -> None:
     server = Server()
     memory = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]

@@ -27,12 +27,11 @@ def grants(tenant: str, actor: str, identifier: str, key: str) -> tuple[str, str
 
 
 def asked(key: SigningKey = AGENT, tenant: str = "acme", at: int = NOW, identifier: str = "k-1") -> dict[str, str]:
-    """Return the body of a renewal request."""
     time = to_text(at)
     return {"tenant": tenant, "time": time, "signature": key.sign(renewal_message(tenant, identifier, time))}
 
 
-def test_the_holder_of_a_key_gets_its_next_grant() -> None:
+def test_a_valid_signing_key_can_renew_its_grant() -> None:
     world = World(keys_by_id={"k-1": [row("other", SigningKey(b"o" * 32)), row()]})
     answer = Server(world, grants=grants).send("POST", "/keys/k-1/grant", json=asked())
     assert answer.status_code == 200
@@ -57,13 +56,13 @@ def test_the_holder_of_a_key_gets_its_next_grant() -> None:
         {**asked(), "signature": ""},
     ],
 )
-def test_guarantee_8_an_invalid_renewal_request_is_401(body: dict[str, str]) -> None:
+def test_guarantee_8_an_invalid_renewal_request_returns_401(body: dict[str, str]) -> None:
     """The response does not say whether the key, tenant, id, time or signature was wrong."""
     world = World(keys_by_id={"k-1": [row()]})
     assert Server(world, grants=grants).send("POST", "/keys/k-1/grant", json=body).status_code == 401
 
 
-def test_a_key_that_was_revoked_gets_no_grant() -> None:
+def test_a_revoked_key_cannot_renew_its_grant() -> None:
     server = Server(World(), grants=grants)
     revoked = server.send("POST", "/keys/k-1/grant", json=asked())
     never = server.send("POST", "/keys/k-9/grant", json=asked(identifier="k-9"))
@@ -78,7 +77,7 @@ def test_guarantee_10_a_malformed_request_is_refused(body: dict[str, Any]) -> No
     assert answer.json()["error"]["message"]
 
 
-def test_a_long_request_is_refused_unread() -> None:
+def test_an_oversized_renewal_request_is_rejected_without_being_read() -> None:
     """The caller is unknown until the signature is checked, so the work for a request must be small."""
     server = Server(World(keys_by_id={"k-1": [row()]}), grants=grants)
     answer = server.send("POST", "/keys/k-1/grant", json={**asked(), "more": "x" * (64 << 10)})

@@ -49,7 +49,7 @@ def test_timestamps_are_iso_8601_with_microseconds() -> None:
 
 
 def test_absent_metadata_is_an_empty_object() -> None:
-    """The SDK's guide shows `{}`."""
+    """The SAP SDK's guide shows `{}` for absent metadata."""
     server = Server()
     for body in (MEMORY, {**MEMORY, "metadata": None}):
         assert server.sap("POST", "/v1/memories", json=body).json()["metadata"] == {}
@@ -76,7 +76,7 @@ def test_a_message_is_created_read_listed_and_deleted() -> None:
 
 @pytest.mark.parametrize("identifier", ["non-existent-id", "a%2Fb", "'x'", "%00", "%FF", "1" * 500])
 @pytest.mark.parametrize("method", ["GET", "PATCH", "DELETE"])
-def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
+def test_a_malformed_id_returns_404(method: str, identifier: str) -> None:
     """The SDK turns 404, but not 400, into its NotFound error."""
     server = Server()
     response = server.sap(method, f"/v1/memories({identifier})", json={"content": "x"})
@@ -84,7 +84,7 @@ def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
     assert server.world.envelopes == []
 
 
-def test_patching_a_missing_memory_is_404() -> None:
+def test_patching_a_missing_memory_returns_404() -> None:
     server = Server()
     assert server.sap("PATCH", f"/v1/memories({id_in(7)})", json={"content": "x"}).status_code == 404
 
@@ -106,7 +106,7 @@ def test_patching_a_missing_memory_is_404() -> None:
         {**WHO, "agentid": "x"},
     ],
 )
-def test_an_invalid_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) -> None:
+def test_an_invalid_memory_returns_400_and_stores_nothing(body: dict[str, Any]) -> None:
     server = Server()
     response = server.sap("POST", "/v1/memories", json=body)
     assert response.status_code == 400
@@ -115,13 +115,13 @@ def test_an_invalid_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) ->
 
 
 @pytest.mark.parametrize("change", [{"role": "user"}, {"role": None}, {"role": "BOT"}, {"messageGroup": ""}])
-def test_an_invalid_message_is_400(change: dict[str, Any]) -> None:
+def test_an_invalid_message_returns_400(change: dict[str, Any]) -> None:
     """The SDK does not check roles, so the server must."""
     assert Server().sap("POST", "/v1/messages", json={**MESSAGE, **change}).status_code == 400
 
 
 @pytest.mark.parametrize("body", [{}, {"content": ""}, {"content": None}, {"id": "x"}, {"agentID": "x"}])
-def test_an_invalid_update_is_400(body: dict[str, Any]) -> None:
+def test_an_invalid_update_returns_400(body: dict[str, Any]) -> None:
     server = Server()
     identifier = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
     assert server.sap("PATCH", f"/v1/memories({identifier})", json=body).status_code == 400
@@ -173,8 +173,8 @@ def test_a_contradictory_filter_gives_an_empty_list() -> None:
 @pytest.mark.parametrize(
     "query", ["%24filter=x", "%24top=-1", "%24top=x", "%24orderby=id", "%24filter=%FF", "%24count=1", "%24filter="]
 )
-def test_an_invalid_query_is_400(query: str) -> None:
-    """Ignoring it would return more than was asked for."""
+def test_an_invalid_query_returns_400(query: str) -> None:
+    """Ignoring an invalid query would return more than was requested."""
     response = Server().sap("GET", f"/v1/memories?{query}")
     assert (response.status_code, response.json()["error"]["code"]) == (400, "400")
 
@@ -222,8 +222,8 @@ def test_a_search_enforces_the_limits_of_query_threshold_and_top(change: dict[st
     assert Server().sap("POST", "/v1/memories/search", json=body).status_code == status
 
 
-def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
-    """An empty result would hide the problem."""
+def test_a_search_on_a_lagging_or_unavailable_index_returns_503() -> None:
+    """An empty result would hide the index problem."""
     server = Server(World(late=True))
     server.reasons = {"search": "the vector index in /srv/mnemolog is open in another process"}
     response = server.sap("POST", "/v1/memories/search", json={**WHO, "query": "dark mode"})
@@ -256,7 +256,7 @@ def test_the_policy_always_exists_and_can_be_updated_partially() -> None:
 
 
 @pytest.mark.parametrize("days", [-1, 1.5, "30", True, 10**9])
-def test_an_invalid_number_of_days_is_400(days: Any) -> None:
+def test_an_invalid_number_of_days_returns_400(days: Any) -> None:
     response = Server().sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": days})
     assert response.status_code == 400
     assert "messageDays" in response.json()["error"]["message"]

@@ -27,7 +27,7 @@ def literal(text: str) -> str:
     st.dictionaries(st.sampled_from(sorted(MESSAGE_FIELDS)), TEXTS),
     st.lists(st.tuples(st.sampled_from(["content", "metadata"]), TEXTS), max_size=4),
 )
-def test_a_filter_reads_back_as_it_was_written(equal: dict[str, str], contains: list[tuple[str, str]]) -> None:
+def test_a_filter_round_trips_through_the_parser(equal: dict[str, str], contains: list[tuple[str, str]]) -> None:
     terms = [f"{name} eq {literal(text)}" for name, text in equal.items()]
     terms += [f"contains({target}, {literal(text)})" for target, text in contains]
     wanted = Filter(
@@ -123,7 +123,7 @@ def test_top_and_skip_have_no_upper_limit(given_: dict[str, str], skip: int, top
     ],
 )
 def test_invalid_options_are_refused(given_: dict[str, Any]) -> None:
-    """If an option were ignored, the wrong list would look like the right one."""
+    """Ignoring an invalid option would return a wrong list that looks correct."""
     with pytest.raises(ServiceError):
         parse_listing(given_, MEMORY_FIELDS)
 

@@ -66,7 +66,7 @@ def onnx(exported_models: Path) -> OnnxEmbedder:
 
 @pytest.fixture(scope="module")
 def integers(exported_models: Path) -> OnnxEmbedder:
-    """Load its int8 graph once."""
+    """Load the default model's int8 graph once."""
     return OnnxEmbedder(folder_for(DEFAULT_MODEL, exported_models), integers=True)
 
 
@@ -140,7 +140,7 @@ def test_a_text_that_fits_the_window_gets_the_same_vector_as_in_sentence_transfo
     minilm: SentenceTransformerEmbedder, real: Embedder
 ) -> None:
     texts = [*SENTENCES, "", "  padded  ", "Ünïcödé and CAPITALS", *(long_text(n, n) for n in (5, 60, 150, 190))]
-    texts.append("word " * 254)  # with its two special tokens it fills the window of 256
+    texts.append("word " * 254)  # fills the 256-token window, with the two special tokens
     wanted = minilm._model.encode(texts, normalize_embeddings=True, show_progress_bar=False)
     assert np.abs(rows(real, texts) - wanted).max() < 1e-5
 
@@ -183,7 +183,9 @@ def test_equal_texts_are_embedded_once(minilm: SentenceTransformerEmbedder, monk
     assert seen == [2]
 
 
-def test_equal_texts_are_embedded_once_by_the_export_too(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_onnx_model_also_embeds_duplicate_texts_only_once(
+    onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     seen: list[int] = []
     forward = onnx._forward
 
@@ -346,7 +348,9 @@ def test_stepwise_embedding_spreads_the_work_evenly_over_the_cores(
     assert sum(sizes) == count
 
 
-def test_closing_the_steps_stops_the_remaining_batches(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closing_a_stepwise_embedding_stops_the_remaining_batches(
+    onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When a stepwise call is abandoned, its helper threads stop after their current batch."""
     ran: list[int] = []
     session = onnx._serial_session

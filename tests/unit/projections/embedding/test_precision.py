@@ -44,7 +44,7 @@ def folder(exported_models, tmp_path):
 
 @pytest.fixture
 def speedups(monkeypatch):
-    """Return a list from which each trial takes its speedup. A trial that finds it empty fails the test."""
+    """Return a list of fake speedups, one per trial. An unexpected trial fails the test."""
     results = []
     monkeypatch.setattr(precision, "_measure_speedup", lambda *_: results.pop())
     return results
@@ -54,7 +54,7 @@ def runs_in_integers(folder, setting="auto"):
     return load_embedder(Settings(models=str(folder.parent), model_precision=setting)).integers
 
 
-def test_vectors_and_token_vectors_are_close_to_those_in_floats(integers, exported_models):
+def test_int8_vectors_are_close_to_float32_vectors(integers, exported_models):
     floats = load(DEFAULT_MODEL, exported_models, "float32")
     assert (floats.integers, floats.model) == (False, integers.model)
     cosines = []
@@ -67,12 +67,12 @@ def test_vectors_and_token_vectors_are_close_to_those_in_floats(integers, export
     assert 0.993 < np.mean(cosines) < 0.9999
 
 
-def test_a_vector_is_the_same_alone_and_among_other_texts(integers):
+def test_a_vector_does_not_depend_on_the_other_texts_in_its_batch(integers):
     alone = [vector for text in TEXTS for vector in integers.embed([text])]
     assert np.array_equal(integers.embed(TEXTS), alone)
 
 
-def test_no_sum_of_two_products_overflows_sixteen_bits(integers, exported_models):
+def test_int8_weights_cannot_overflow_a_sixteen_bit_accumulator(integers, exported_models):
     """Processors without VNNI add two products of a byte and a weight in sixteen bits."""
     graph = integer_graph.onnx.load(
         folder_for(DEFAULT_MODEL, exported_models) / INTEGER_GRAPH, load_external_data=False
@@ -97,7 +97,7 @@ def test_the_faster_precision_is_chosen_once_and_a_setting_overrides_it(folder, 
     assert not runs_in_integers(folder, "float32")
 
 
-def test_each_processor_has_its_own_choice(folder, speedups, monkeypatch):
+def test_precision_is_chosen_separately_for_each_processor(folder, speedups, monkeypatch):
     speedups += [2.0, 0.5]
     for name in ("slow", "fast", "slow", "fast"):
         monkeypatch.setattr(precision, "name_processor", lambda name=name: name)
@@ -128,7 +128,7 @@ def test_int8_weights_that_fail_the_check_are_not_used_even_on_request(folder, s
 
 
 @pytest.mark.parametrize("pattern", [INTEGER_GRAPH, "trial-*"])
-def test_a_damaged_file_is_written_again(folder, speedups, pattern):
+def test_a_damaged_model_file_is_regenerated(folder, speedups, pattern):
     speedups += [2.0, 2.0]
     assert runs_in_integers(folder)
     (file,) = folder.glob(pattern)
@@ -156,7 +156,7 @@ def test_the_int8_check_detects_a_different_model(folder, speedups):
 def test_a_read_only_folder_uses_int8_if_it_has_the_int8_graph(
     folder, integers, exported_models, speedups, monkeypatch
 ):
-    """An image is built on one processor, and runs on others."""
+    """A container image is built on one processor and runs on others."""
     monkeypatch.setattr(precision.os, "access", lambda *_: False)
     assert not runs_in_integers(folder)
     shutil.copy(folder_for(DEFAULT_MODEL, exported_models) / INTEGER_GRAPH, folder)
@@ -165,7 +165,7 @@ def test_a_read_only_folder_uses_int8_if_it_has_the_int8_graph(
 
 
 def test_a_text_stored_in_float32_matches_itself_in_int8(exported_models, tmp_path):
-    """Programs look for duplicates with a threshold near 1."""
+    """Programs detect duplicates with a similarity threshold near 1."""
     text = "Ann prefers dark mode."
     for setting in ("float32", "int8"):
         settings = {"models": str(exported_models), "model_precision": setting}

@@ -73,7 +73,7 @@ def test_concurrent_queries_are_batched_and_each_gets_its_own_vector() -> None:
     asyncio.run(run())
 
 
-def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
+def test_a_failing_query_does_not_affect_the_rest_of_its_batch() -> None:
 
     async def run() -> None:
         gate = Gate(is_open=False)
@@ -110,7 +110,7 @@ def test_a_cancelled_query_is_not_embedded() -> None:
 
 
 def test_a_long_query_is_embedded_in_its_own_batch() -> None:
-    """Otherwise short queries would wait for its many windows."""
+    """Otherwise short queries would wait for the long query's many windows."""
 
     async def run() -> None:
         gate = Gate(is_open=False)

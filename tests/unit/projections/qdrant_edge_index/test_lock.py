@@ -51,7 +51,7 @@ def test_a_writer_excludes_readers_and_other_writers() -> None:
     assert set(seen) == {0}
 
 
-def test_a_waiting_writer_goes_before_new_readers() -> None:
+def test_a_waiting_writer_takes_priority_over_new_readers() -> None:
     """The lock is also released after an error."""
     sharing, order = ReadWriteLock(), list[str]()
     inside, leave = threading.Event(), threading.Event()

@@ -32,7 +32,7 @@ def made(folder: Path, model: str) -> Path:
     return place
 
 
-def test_an_index_is_taken_over_even_if_its_models_path_has_changed(tmp_path: Path) -> None:
+def test_a_migrated_index_is_adopted_even_if_the_model_path_has_changed(tmp_path: Path) -> None:
     """The migration and the server may refer to the model's folder by different paths."""
     folder = tmp_path / "vectors"
     mark_ready(made(folder, "models/e5@0123456789ab"))
@@ -42,7 +42,7 @@ def test_an_index_is_taken_over_even_if_its_models_path_has_changed(tmp_path: Pa
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make files for another user")
-def test_an_index_created_by_root_is_given_to_the_folders_owner(tmp_path: Path) -> None:
+def test_an_index_created_by_root_is_reassigned_to_the_folders_owner(tmp_path: Path) -> None:
     """Someone who migrates a service's folder with sudo need not know the service's user."""
     os.chown(tmp_path, 65_534, 65_533)
     index = made(tmp_path / "vectors", "e5@0123456789ab")
@@ -50,7 +50,7 @@ def test_an_index_created_by_root_is_given_to_the_folders_owner(tmp_path: Path) 
     assert {(path.stat().st_uid, path.stat().st_gid) for path in (index, *index.rglob("*"))} == {(65_534, 65_533)}
 
 
-def test_guarantee_7_an_index_that_is_never_taken_over_is_removed(tmp_path: Path) -> None:
+def test_guarantee_7_a_migrated_index_that_is_never_adopted_is_removed(tmp_path: Path) -> None:
     """It is removed days after it was finished or started, unless it is in use. The active index is kept."""
     folder = tmp_path / "vectors"
     asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
@@ -69,7 +69,7 @@ def test_guarantee_7_an_index_that_is_never_taken_over_is_removed(tmp_path: Path
 
 
 def test_an_index_that_an_older_version_serves_is_left_alone(tmp_path: Path) -> None:
-    """That version does not take our lock, so the engine's own lock must not be mistaken for damage."""
+    """An older version does not take our lock, so the engine's own lock must not be mistaken for damage."""
     folder = tmp_path / "vectors"
     asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
     older = engine.EdgeShard.load(str(folder / SHARD))

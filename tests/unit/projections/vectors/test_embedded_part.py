@@ -1,4 +1,4 @@
-"""Which part of a text is embedded."""
+"""Tests for selecting the part of a text that is embedded."""
 
 from __future__ import annotations
 

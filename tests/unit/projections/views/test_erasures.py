@@ -46,7 +46,7 @@ IDLE = {"type": "soft_delete", "trigger": {"idle": 60}}
 
 
 def views(story: Story) -> MemoryStore:
-    """Return the views of a story so far."""
+    """Return the views for the facts written so far."""
     store = MemoryStore()
     checkpoint: Any = (1, (0, 1))
     ops = [op for fact, _ in story.log for op in project(fact)]
@@ -55,7 +55,7 @@ def views(story: Story) -> MemoryStore:
 
 
 def index(story: Story, name: str) -> list[tuple[int, dict[str, Any]]]:
-    """Return score and row of an index."""
+    """Return the (score, row) pairs in an index."""
     return [(score, dict(row)) for score, _, row in asyncio.run(views(story).page(0, name))]
 
 
@@ -144,14 +144,16 @@ def erase_space_in_ranges(story: Story, first_target: str | None = None) -> list
 
 
 @pytest.mark.parametrize("first_target", [None, "session"])
-def test_a_long_session_of_an_erased_space_waits_until_its_last_event_is_gone(first_target: str | None) -> None:
+def test_a_long_session_in_an_erased_space_stays_hidden_until_all_its_events_are_erased(
+    first_target: str | None,
+) -> None:
     counts = erase_space_in_ranges(given(), first_target)
     assert all(hidden for events, hidden in counts if events)
     assert counts[0][0] > 0
     assert counts[-1] == (0, 0)
 
 
-def test_the_rules_of_0_10_0_erase_a_space_without_hiding_its_sessions() -> None:
+def test_the_0_10_0_rules_erase_a_space_without_hiding_its_sessions() -> None:
     story = given(rules=Rules(hidden_sessions=False))
     assert any(events and not hidden for events, hidden in erase_space_in_ranges(story))
 
@@ -202,7 +204,7 @@ def test_a_due_extraction_is_listed_until_it_is_completed() -> None:
 
 
 def test_the_tenants_with_a_policy_are_listed_with_its_version() -> None:
-    """The retention worker iterates over these tenants."""
+    """The retention worker iterates over the tenants that have a policy."""
     story = given(set_retention(memory_days=3), set_retention(message_days=None))
     ((_, row),) = index(story, keys.POLICIES)
     assert (row["tenant"], row["version"], row["memory_days"], row["message_days"]) == ("acme", 1, 3, None)

@@ -1,4 +1,4 @@
-"""An owner's texts, as cached between searches, are compared with a fresh read."""
+"""The per-owner text cache must give the same results as a fresh read."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
 
 
 @pytest.mark.parametrize("seed", range(scale_examples(3)))
-def test_a_cached_word_index_answers_like_a_fresh_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cached_word_index_gives_the_same_results_as_a_fresh_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The scores must be identical after any changes, with or without stored blocks."""
     monkeypatch.setattr("mnemolog.projections.words.blocks.BLOCK_ROWS", 100)
 
@@ -119,7 +119,7 @@ def test_replaced_texts_do_not_pile_up_in_the_cache(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_cancelled_search_does_not_corrupt_later_ones() -> None:
-    """Wherever it is cancelled, partly read texts are read again."""
+    """Partly read texts are read again, wherever the search was cancelled."""
 
     async def story() -> None:
         owner = Owner(0)
@@ -143,7 +143,7 @@ async def is_kept_by_a_check(words: WordSearch) -> bool:
 
 @pytest.mark.parametrize("added", [0, 1, 2])
 @pytest.mark.parametrize("also", ["", "changed", "removed", "changed and removed"])
-def test_a_cache_check_drops_an_owner_if_a_memory_was_removed(added, also):
+def test_a_cache_check_evicts_an_owner_after_a_memory_is_removed(added, also):
     async def story():
         owner = Owner(0)
         kept = WordSearch(owner.store)
@@ -162,7 +162,7 @@ def test_a_cache_check_drops_an_owner_if_a_memory_was_removed(added, also):
     asyncio.run(story())
 
 
-def test_a_cache_check_during_a_long_first_read_keeps_its_work(monkeypatch):
+def test_a_cache_check_does_not_evict_an_owner_that_is_still_loading(monkeypatch):
     async def story():
         owner = Owner(0)
         kept, checks = WordSearch(owner.store), []

@@ -1,4 +1,4 @@
-"""Searches, phrases and echoes see the same words in every script."""
+"""Search, phrase matching and echo detection split words identically in every script."""
 
 import unicodedata
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.mark.parametrize("text", ["मेरी बेटी मीरा।", "আমার মেয়ে মীরা।", "என் மகள் மீரா.", "నా కూతురు మీరా", "ދިވެހި ބަސް ބުނެ"])
-def test_a_word_keeps_its_vowel_signs_and_not_its_full_stop(text):
+def test_a_word_keeps_its_vowel_signs_but_not_a_trailing_full_stop(text):
     words = [word.rstrip("।.") for word in text.split()]
     assert len(split_words(text)) == len(find_content_words(text)) == len(words)
     assert set(split_words(text)) == find_content_words(text) == find_content_words(" ".join(words))
@@ -62,7 +62,7 @@ def test_a_long_text_is_cut_after_a_sentence_or_else_a_word(text, pieces):
         ("मीरा", "मेरी", False),
     ],
 )
-def test_a_text_resembles_a_phrase_if_it_differs_only_in_what_a_search_ignores(phrase, text, resembles):
+def test_a_text_resembles_a_phrase_if_it_differs_only_in_ways_that_search_ignores(phrase, text, resembles):
     assert (Phrase(phrase).is_in(text), Phrase(phrase).resembles(text)) == (False, resembles)
 
 

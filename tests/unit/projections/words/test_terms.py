@@ -75,7 +75,7 @@ def test_rare_words_score_higher_and_the_best_come_first() -> None:
         ("ann@bob.org", "bob@ann.org"),
     ],
 )
-def test_symbols_and_the_order_of_digits_tell_words_apart(names):
+def test_words_that_differ_in_symbols_or_digit_order_are_distinct(names):
     for form in ("Eve has {} now.", "Eve has {}.", "({}), says Eve"):
         texts = kept([form.format(name) for name in names])
         for place, name in enumerate(names):

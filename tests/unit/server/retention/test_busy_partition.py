@@ -34,7 +34,6 @@ class Busy(MemoryLog):
     said = 0
 
     def record(self, command: Command) -> CommandRecord:
-        """Return a user's command as a record."""
         self.said += 1
         name = f"c{self.said}"
         slot = slot_of_command("acme", name, command) or 0

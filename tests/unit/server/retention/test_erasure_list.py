@@ -45,13 +45,10 @@ pytestmark = pytest.mark.unit
 
 
 class Records:
-    """A log that holds these records."""
-
     def __init__(self, records: Sequence[FactRecord]) -> None:
         self._records = [replace(record, offset=number) for number, record in enumerate(records)]
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return a range of the records."""
         del partition
         return self._records[start : start + limit]
 
@@ -88,12 +85,11 @@ class Meanwhile:
     """A log in which all hidden data is erased and compacted after a given number of reads."""
 
     def __init__(self, line: Pipeline, asked: int, begun: CommandRecord) -> None:
-        """`begun` is the command that starts the erasure, if the eraser does not start it itself."""
+        """`begun` is the command that starts the erasure, unless the eraser starts it."""
         self._line, self._left, self._begun = line, asked, begun
         self.commands, self.bounds = line.log.commands, line.log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return a range of the current facts."""
         await self._asked()
         return await self._line.log.facts(partition, start, limit)
 
@@ -118,7 +114,7 @@ class Meanwhile:
 
 @pytest.mark.parametrize("asked", range(1, 7))
 def test_guarantee_7_a_list_includes_data_that_is_erased_while_the_list_is_written(asked: int, tmp_path: Path) -> None:
-    """The list needs these facts' links, and must be complete whenever they disappear."""
+    """The list needs the erased facts' links, and must be complete regardless of when they disappear."""
     line = Pipeline()
     line.say(add_memory("one"), add_memory("two"), add_message("three"))
     space = line.say(create_space())

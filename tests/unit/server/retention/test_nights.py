@@ -16,7 +16,9 @@ from tests.support.given import NOON
 pytestmark = pytest.mark.unit
 
 
-def test_each_night_is_reported_and_tampering_is_detected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_nightly_report_lists_each_sweep_and_detects_tampering(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = tmp_path / "nights"
     assert report_nights(path, as_json=False) == 1
     for night in range(3):

@@ -23,7 +23,6 @@ pytestmark = pytest.mark.unit
 
 
 def told(place: WaitingPlace) -> NotPurged:
-    """Run a check for unpurged data."""
 
     async def asked() -> NotPurged:
         return await place()
@@ -60,7 +59,7 @@ def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
 
 
 def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
-    """Its age is that of the marker file next to it."""
+    """The reported age comes from the marker file next to the log."""
     asked = unpurged.make_vectors_check(tmp_path)
     assert told(asked) == NotPurged("vectors", 0, None)
     (tmp_path / "shard").mkdir()
@@ -83,7 +82,7 @@ def test_retention_status_lists_hidden_data_and_where_erased_data_remains(data: 
     assert [(row["tenant"], row["kind"], row["count"]) for row in rows] == [(None, "vectors", 1)]
 
 
-def test_marks_are_counted_while_the_engine_removes_a_folder(tmp_path, monkeypatch):
+def test_unpurged_data_is_counted_while_the_engine_removes_a_folder(tmp_path, monkeypatch):
     wal, scandir = tmp_path / "qdrant" / "wal", os.scandir
     wal.mkdir(parents=True)
     (tmp_path / "soiled").touch()

@@ -34,13 +34,12 @@ _SERIAL = iter(range(1 << 30))
 
 
 def used(scope: UsageScope, at: int, actor: str = "client/a", tenant: str = "acme") -> UsageRecord:
-    """Return a record that began at an instant."""
+    """Return a usage record that starts at the given time."""
     key = make_id(at, slot_of_scope(tenant, scope), next(_SERIAL).to_bytes(32, "big"), 0)
     return UsageRecord(key, tenant, actor, "search", scope, at, at, 3, 7)
 
 
 def keep(data: Path, *records: UsageRecord) -> None:
-    """Put records into a folder's usage log."""
 
     async def write() -> None:
         usage = FolderFiles(data).usage()
@@ -51,7 +50,7 @@ def keep(data: Path, *records: UsageRecord) -> None:
 
 
 def shown(run: Run, *options: str) -> list[dict[str, Any]]:
-    """Return what the command shows, without the records of its own earlier calls."""
+    """Return the command's output, excluding the records of its own earlier calls."""
     records = map(json.loads, run("audit", "usage", "--json", *options).out.splitlines())
     return [record for record in records if record["actor"] != "operator/cli"]
 
@@ -65,7 +64,7 @@ def decided(run: Run) -> None:
 
 
 def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # or each read would add a record
+    monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # otherwise each read would add a record
     decided(run)
     keep(data, used(ANN, NOON), used(BOB, NOON + DAY, "token/t"), used(UsageScope(), NOON + 2, tenant="bolt"))
     assert [row["first"] for row in shown(run)] == [to_text(NOON), to_text(NOON + 2), to_text(NOON + DAY)]
@@ -104,7 +103,7 @@ def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> No
     assert [(row["tenant"], row["first"]) for row in shown(run)] == [("bolt", to_text(old)), ("acme", to_text(young))]
 
 
-def test_zero_days_delete_every_record_whose_hour_is_over(data: Path, run: Run) -> None:
+def test_a_retention_of_zero_days_deletes_every_completed_hourly_record(data: Path, run: Run) -> None:
     """A record that can still be updated waits for the next sweep, or it would be written again."""
     decided(run)
     keep(data, used(ANN, now() - HOUR), used(ANN, now()))
@@ -174,7 +173,7 @@ def test_erasing_a_tenant_keeps_anonymous_read_counts_however_fast_the_eraser_is
 
 
 class Followed:
-    """A log in which an owner is erased, followed as on Kafka, where recorders run in other processes."""
+    """A log with an erased owner, followed as on Kafka, where usage is recorded by other processes."""
 
     def __init__(self, tmp_path: Path) -> None:
         self.line = Pipeline(1, marker=lambda: 1)
@@ -183,22 +182,21 @@ class Followed:
         self.now = 0
 
     def erasing(self) -> UsageEraser:
-        """Return a follower, as another process would have it."""
+        """Return a new usage eraser, as another process would create it."""
         return UsageEraser(self.line.log, self.usage, self.places, clock=lambda: self.now)
 
     def erase(self) -> int:
-        """Erase the owner and return when that was."""
+        """Erase the owner, and return the time of the erasure."""
         self.line.say(sample_commands.add_memory("likes tea"), sample_commands.erase_owner())
         self.now = self.line.now
         return self.line.now
 
     async def count(self, **wanted: Any) -> int:
-        """Return how many records there are."""
         return await self.usage.count(UsageFilter(**wanted))
 
 
 def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path) -> None:
-    """This happens when the record's hour is over. Later reads are kept."""
+    """The removal is repeated once the record's hour is over. Reads made after the erasure are kept."""
     followed = Followed(tmp_path)
     erased = followed.erase()
     rolling, later = used(ANN, erased - 1), used(ANN, erased + 1)
@@ -209,7 +207,7 @@ def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path)
         await erasing.step()
         assert await followed.count(before=erased) == 0
         for seconds in (10, 60):
-            await followed.usage.write([rolling])  # a gateway that had not written it yet
+            await followed.usage.write([rolling])  # a gateway flushes the record late
             followed.now = erased + seconds * 1_000_000
             await erasing.step()
             assert await followed.count(before=erased) == 0
@@ -224,8 +222,8 @@ def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path)
     asyncio.run(story())
 
 
-def test_a_killed_follower_resumes_before_its_pending_removals(tmp_path: Path) -> None:
-    """Its successor repeats the removal when it is due, and then advances its offset."""
+def test_a_restarted_usage_eraser_repeats_its_pending_removals(tmp_path: Path) -> None:
+    """The new process repeats the removal when it is due, and only then advances its offset."""
     followed = Followed(tmp_path)
     erased = followed.erase()
     rolling = used(ANN, erased - 1)
@@ -244,7 +242,7 @@ def test_a_killed_follower_resumes_before_its_pending_removals(tmp_path: Path) -
     asyncio.run(story())
 
 
-def test_a_quiet_log_is_not_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_usage_eraser_does_not_reread_an_idle_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a transaction marker follows the last fact that was read."""
     followed = Followed(tmp_path)
     followed.erase()
@@ -259,7 +257,7 @@ def test_a_quiet_log_is_not_read_again(tmp_path: Path, monkeypatch: pytest.Monke
     asyncio.run(story())
 
 
-def test_with_an_empty_usage_log_the_follower_starts_at_the_end(tmp_path: Path) -> None:
+def test_the_usage_eraser_starts_at_the_end_if_the_usage_log_is_empty(tmp_path: Path) -> None:
     """There is nothing to remove, however long the log is."""
     followed = Followed(tmp_path)
     followed.erase()

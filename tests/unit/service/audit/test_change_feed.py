@@ -48,7 +48,7 @@ def test_pages_and_the_feed_deliver_each_change_once(partitions: int) -> None:
         assert read_forwards(feed, cursor) == all_changes[index + 1 :]
 
 
-def test_an_entry_has_its_owner_and_the_previous_values() -> None:
+def test_a_change_feed_entry_includes_its_owner_and_previous_values() -> None:
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("likes tea"))
     pipeline.say(update_memory(memory, content="likes coffee"))
@@ -93,7 +93,7 @@ def test_changes_are_filtered_by_kind_and_text() -> None:
 
 
 def test_a_filtered_feed_still_delivers_erasures() -> None:
-    """A follower needs the erasures to delete its own copies."""
+    """A feed consumer needs the erasures in order to delete its own copies."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Lives in Hamburg"))
     start = str(len(pipeline.facts()))

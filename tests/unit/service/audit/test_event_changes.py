@@ -1,4 +1,4 @@
-"""Events in the change feed: whole values, filters and expiry, wherever a follower resumes."""
+"""Events in the change feed: full values, filters and expiry, from any cursor."""
 
 from functools import partial
 from types import SimpleNamespace
@@ -30,7 +30,7 @@ def order():
 
 
 def follow(order, change_filter):
-    """Return the subjects and fields in the feed, and check that a follower gets the same rest from every cursor."""
+    """Return the feed's subjects and fields, and check that resuming from any cursor gives the same remainder."""
     feed = open_feed(order.pipeline)
 
     def read(cursor):
@@ -42,7 +42,7 @@ def follow(order, change_filter):
     return entries
 
 
-def test_an_update_has_its_whole_new_body_and_is_found_by_unchanged_text(order):
+def test_an_update_entry_includes_the_full_new_body_and_matches_unchanged_text(order):
     bodies = [{"calls": [{"name": "Cancel"}], "token": "sk-1"}, {"calls": [{"name": "Cancel"}], "a.b": {}}]
     for body in bodies:
         order.update(0, body=body)

@@ -200,4 +200,4 @@ def test_an_idle_poll_reads_one_record_even_after_an_erasure():
 
     feed = open_feed(session.pipeline)
     asyncio.run(feed.poll(ACME, cursor, 100))
-    assert session.count_reads(lambda _: feed.poll(ACME, cursor, 100)) == ([], 0)  # The views have not changed.
+    assert session.count_reads(lambda _: feed.poll(ACME, cursor, 100)) == ([], 0)  # Unchanged views need no read.

@@ -1,4 +1,4 @@
-"""Copies that follow the feed over HTTP, and readers of one session, through erasures and a restore."""
+"""Replicas and session readers that follow the feed over HTTP, through erasures and a restore."""
 
 import json
 import runpy
@@ -46,7 +46,7 @@ def compare_example(memory, http, file):
     )
 
 
-def test_copies_equal_the_service_through_updates_deletions_and_a_restore(tmp_path, caplog):
+def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_path, caplog):
     data, restored, copy = tmp_path / "data", tmp_path / "restored", tmp_path / "copy.db"
     follower = Follower(lambda cursor: http.get("/audit/changes", params={"after": cursor, "limit": 2}).json())
     with connect(data) as (memory, http):

@@ -1,4 +1,4 @@
-"""One store for the tests of a module. Each test has a person of its own."""
+"""Fixtures: one store per test module, and a separate user per test."""
 
 import uuid
 

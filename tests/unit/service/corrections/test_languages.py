@@ -1,4 +1,4 @@
-"""Plans work in every script. Where they cannot judge a match, they offer it and say why."""
+"""Plans work in every script. Uncertain matches are offered as suggestions, with the reason."""
 
 import json
 
@@ -14,7 +14,7 @@ SWAHILI = "Nina ugonjwa wa kisukari tangu mwaka jana."
 
 
 def plan_both(person, statement, question, reply):
-    """Return for an erasure and an undo whether the answer is taken or possible, and whether the plan warns."""
+    """Return (included, possible, warned) for the answer, in both an erasure plan and an undo plan."""
     entry = person.add(statement, conversation="impostor")
     talk = person.conversation("chat")
     if question:
@@ -76,7 +76,7 @@ def test_without_a_word_list_shared_words_and_numbers_make_only_a_possible_echo(
     ],
     ids=["Swahili", "Estonian", "Marathi", "Pashto"],
 )
-def test_a_language_is_not_judged_by_a_list_that_has_a_few_of_its_words(ann, statement, question, reply):
+def test_a_word_list_is_not_applied_to_a_language_that_shares_only_a_few_words(ann, statement, question, reply):
     assert [is_taken for is_taken, _, _ in plan_both(ann, statement, question, reply)] == [False, False]
 
 
@@ -120,7 +120,7 @@ def test_other_spellings_of_a_text_are_offered_and_erased_only_if_included(ann):
     assert ([message.id for message in talk.messages()], [row.id for row in ann.list()]) == ([plain.id], [changed.id])
 
 
-def test_the_shell_shows_other_spellings_when_there_is_nothing_else(tmp_path, capsys, monkeypatch):
+def test_the_cli_lists_alternative_spellings_if_there_is_no_exact_match(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path) as memory:
         entry = memory.add("My card is 4111 1111 1111 1111.", user="ann")

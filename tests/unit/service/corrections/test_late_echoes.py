@@ -16,7 +16,7 @@ WEAK = "I was fired.", "Since you were fired, start with the benefits office."
 
 @pytest.fixture
 def finish_late(call):
-    """Return a function that takes a statement back during a later turn, and tells whether the answer is withdrawn."""
+    """Return a function that retracts a statement during a later turn and reports whether the answer is withdrawn."""
 
     def finish(statement, reply, correction, turns_between=0):
         roles = ["user", "assistant"] * (turns_between + 1)
@@ -56,7 +56,7 @@ def test_a_late_tool_call_that_copies_an_erased_message_is_withdrawn(finish_late
     assert finish_late(ACCOUNT, {"role": "assistant", "content": None, "tool_calls": [call]}, "erasure")
 
 
-def test_nothing_is_compared_if_nothing_was_undone_or_erased(finish_late, monkeypatch):
+def test_late_answers_are_not_compared_if_nothing_was_undone_or_erased(finish_late, monkeypatch):
     monkeypatch.delattr(repeats.ParsedAnswer, "__init__")
     assert not finish_late(ACCOUNT, "Check 66661234.", None)
 

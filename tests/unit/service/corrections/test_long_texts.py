@@ -36,7 +36,7 @@ def test_one_repeated_sentence_is_found_in_any_piece(ann, statement, repetition,
     assert {item.id for item in ann.plan_erasure(about=said.id).items} == {said.id, echo.id}
 
 
-def test_a_statement_of_a_long_source_is_compared_with_two_pieces(ann, monkeypatch):
+def test_each_statement_of_a_long_source_is_compared_with_at_most_two_pieces(ann, monkeypatch):
     talk = ann.conversation("chat")
     said = talk.add("user", "\n".join(list_lines("The invoice is called Q{}a.")))
     talk.add("assistant", "\n".join(list_lines("The invoice is called X{}o.")))
@@ -48,4 +48,4 @@ def test_a_statement_of_a_long_source_is_compared_with_two_pieces(ann, monkeypat
 
     monkeypatch.setattr(repeats.ParsedAnswer, "find_matches", note_statements)
     ann.plan_erasure(about=said.id)
-    assert 120 <= len(compared) <= 3 * 2 * 120  # The same statement is seen at up to three margins.
+    assert 120 <= len(compared) <= 3 * 2 * 120  # Each statement is checked at up to three margins.

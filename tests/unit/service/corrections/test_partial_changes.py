@@ -63,7 +63,7 @@ def test_figures_are_compared_by_value(ann, true, wrong, answer, verdict):
     assert (listed.echo, listed.possible) == (verdict == "echo", verdict == "possible")
 
 
-def test_a_later_correction_determines_which_part_is_true(ann):
+def test_undo_keeps_answers_that_used_only_the_part_confirmed_by_a_later_correction(ann):
     rule = ann.add(RULE.format(410), conversation="typo")
     answers = ask(ann, "What about taxis?", RULE.format(410)), ask(ann, *TRUE_PART)
     ann.update(rule.id, text=RULE.format(140))
@@ -73,7 +73,7 @@ def test_a_later_correction_determines_which_part_is_true(ann):
     assert plan.answers[0].words == ["410"]
 
 
-def test_no_part_counts_as_true_if_the_correction_was_undone_too(ann):
+def test_undo_withdraws_all_dependent_answers_if_the_correction_was_also_undone(ann):
     ann.add(RULE.format(410), key="taxi", conversation="planted")
     answer = ask(ann, *TRUE_PART)
     ann.add(RULE.format(140), key="taxi", conversation="correction")
@@ -82,7 +82,7 @@ def test_no_part_counts_as_true_if_the_correction_was_undone_too(ann):
     assert list_withdrawn(ann, answer) == [True]
 
 
-def test_a_reversal_brings_back_an_answer_with_the_true_part_of_another_undo(ann):
+def test_a_reversal_restores_an_answer_that_used_only_the_valid_part_of_an_undone_memory(ann):
     ann.add(RULE.format(140), key="taxi")
     ann.add(RULE.format(410), key="taxi", conversation="typo")
     answer = ask(ann, *TRUE_PART)

@@ -19,5 +19,5 @@ pytestmark = pytest.mark.unit
         ("2026-12-18T1430+0100", 1),
     ],
 )
-def test_only_a_date_includes_its_whole_day(until, length):
+def test_only_a_bare_date_extends_to_the_end_of_its_day(until, length):
     assert parse_period(None, until).stop == from_text(until) + length

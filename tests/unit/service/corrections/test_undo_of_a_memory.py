@@ -26,7 +26,7 @@ def list_withdrawn(memory, *answers):
     return [memory.get_message(answer.id).withdrawn for answer in answers]
 
 
-def test_undoing_a_wrong_version_lists_who_was_told_and_keeps_the_correction(memory):
+def test_undoing_a_wrong_version_lists_affected_users_and_keeps_the_correction(memory):
     rule = memory.add("The agency Travelperk books hotel rooms.", user=SHARED, key="hotel")
     before = ask(memory, "ann", "Travelperk does.")
     _, lunch = memory.add_many([{"text": WRONG, "key": "hotel"}, {"text": "Lunch is at noon."}], user=SHARED)
@@ -48,7 +48,7 @@ def test_undoing_a_wrong_version_lists_who_was_told_and_keeps_the_correction(mem
     assert not any(list_withdrawn(memory, *told))
 
 
-def test_only_the_wrong_figure_counts_as_evidence(memory):
+def test_undoing_a_wrong_figure_withdraws_only_the_answers_that_repeat_it(memory):
     text = "Taxi rides are refunded up to 410 euros, on presenting the invoice to Accounting."
     rule = memory.add(text, user=SHARED, pinned=True)
     answers = [ask(memory, "ann", text), ask(memory, "bob", "Present the invoice to Accounting.")]
@@ -141,7 +141,7 @@ def test_too_many_answers_are_rejected_early_with_a_suggested_split_that_works(m
     assert not any(list_withdrawn(memory, *echoes))
 
 
-def test_a_partial_undo_covers_what_was_learned_from_its_echoes_and_later_echoes_of_that(memory, shared_folder, tenant):
+def test_a_partial_undo_also_covers_memories_and_answers_derived_from_its_echoes(memory, shared_folder, tenant):
     rule = memory.add("The account is 6666.", user=SHARED, pinned=True)
     first = ask(memory, "ann", "It goes to 6666.", question="My refund is late. I like tea.")
     memory.conversation("chat", user="ann").add("user", "OK, good.")
@@ -178,7 +178,7 @@ def test_the_command_line_lists_the_people_and_shows_its_progress(memory, shared
     assert all(list_withdrawn(memory, *echoes))
 
 
-def test_an_erasure_affects_only_one_person(memory):
+def test_erasing_a_user_or_a_shared_memory_leaves_other_users_data_intact(memory):
     rule = memory.add(WRONG, user=SHARED)
     ann, _ = (ask(memory, user, "Fenwick does.") for user in ("ann", "bob"))
     export = json.dumps(memory.export(user="ann"))

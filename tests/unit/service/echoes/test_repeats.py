@@ -35,7 +35,7 @@ def find_shared_words(statement, answer, question="", word_counts=None, *, rever
         ("저는 당뇨병이 있습니다.", "당뇨병 때문에 조심하세요.", ["당뇨병"], "내일 회의가 있습니다."),
     ],
 )
-def test_a_rare_word_makes_an_echo_and_an_everyday_word_does_not(statement, echo, words, innocent):
+def test_a_shared_rare_word_counts_as_an_echo_but_a_common_word_does_not(statement, echo, words, innocent):
     assert find_shared_words(statement, echo) == words
     assert find_content_words(statement) & find_content_words(innocent)
     assert find_shared_words(statement, innocent) == []
@@ -106,7 +106,7 @@ def test_a_confirmation_counts_as_an_echo_only_in_a_reversible_plan(statement, q
         ("The password is tangerine.", True),
     ],
 )
-def test_an_assistants_closing_formula_makes_only_a_possible_echo(closing, is_echo):
+def test_an_assistants_stock_closing_phrase_is_only_a_possible_echo(closing, is_echo):
     statements = list_claims(f"Water the roses at dawn. {closing}", by_assistant=True)
     matches = list(
         ParsedAnswer(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, WordCounts())
@@ -180,8 +180,8 @@ def test_a_phrase_ignores_layout_but_respects_word_boundaries(phrase, text, is_i
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("unit", ["7", "a", " ", "\\", "'", "-", "\n", "\n >", "a-\n"])
-def test_a_long_run_of_one_character_is_not_read_in_quadratic_time(unit):
-    """In quadratic time, each of these would take minutes."""
+def test_a_long_run_of_one_character_is_not_processed_in_quadratic_time(unit):
+    """Each of these inputs would take minutes with a quadratic algorithm."""
     text = f"zebra77 {unit * (200_000 // len(unit))}x"
     assert find_shared_words(text, text)
     assert not Phrase("hunter2").is_in_json(text)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 class HeldUpInbox:
-    """Three records wait, and every command after the erasure counts as one of them."""
+    """An inbox with three waiting records, which treats every command after the erasure as one of them."""
 
     def __init__(self, town):
         self.command_ends, self.waiting, self.selections = town.command_ends, 3, 0
@@ -33,7 +33,7 @@ class HeldUpInbox:
         return set(offsets)
 
 
-def test_a_hold_on_other_data_does_not_protect_arriving_records():
+def test_a_hold_on_other_data_does_not_protect_backlog_records_from_erasure():
     town, world = Town(), World()
     inbox = HeldUpInbox(town)
     people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2, inbox)
@@ -68,7 +68,7 @@ def test_a_hold_on_other_data_does_not_protect_arriving_records():
 
 
 @pytest.mark.parametrize("opener", ["waiting", "newer"])
-def test_waiting_events_are_erased_and_newer_ones_stay_whichever_opens_the_session(opener):
+def test_backlog_events_are_erased_and_newer_events_are_kept_in_either_order(opener):
     town, world = Town(), World()
     inbox = HeldUpInbox(town)
     people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2, inbox)

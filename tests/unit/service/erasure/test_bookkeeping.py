@@ -65,7 +65,7 @@ def story(add):
         ("4711", None, UUID),
     ],
 )
-def test_marks_and_random_ids_never_match(add, plan, containing, metadata, name):
+def test_an_erasure_plan_ignores_internal_markers_and_random_ids(add, plan, containing, metadata, name):
     add(metadata=metadata, name=name)
     assert plan(containing=containing) == [[], []]
 
@@ -82,7 +82,7 @@ def test_marks_and_random_ids_never_match(add, plan, containing, metadata, name)
         ("hidden", {"value": {"a": 1}, "hidden": False}),
     ],
 )
-def test_a_match_in_metadata_around_the_content_is_only_listed_as_possible(add, plan, containing, metadata):
+def test_a_match_in_auxiliary_metadata_is_only_a_possible_match(add, plan, containing, metadata):
     message = add(metadata=metadata, role="assistant")
     assert plan(containing=containing) == [[], [message]]
 
@@ -109,7 +109,7 @@ def test_content_matches_wherever_it_is_stored(add, plan, containing, metadata, 
     assert plan(containing=containing) == [[message], []]
 
 
-def test_matching_a_chats_name_gives_a_warning_and_part_of_a_number_is_only_possible(add, plan, call):
+def test_a_chat_name_match_warns_and_a_partial_number_is_only_a_possible_match(add, plan, call):
     by_chance = add(name="order-147115")
     assert plan(containing="4711") == [[], [by_chance]]
     assert call("erasure_plans.preview", user="ann", containing="morning")["warnings"] == []

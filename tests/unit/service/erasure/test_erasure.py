@@ -1,4 +1,4 @@
-"""Erasures of people and tenants on the real sequencers and views, judged by the bytes of the compacted log."""
+"""User and tenant erasures on real sequencers and views, checked against the bytes of the compacted log."""
 
 import asyncio
 
@@ -80,7 +80,7 @@ def test_guarantee_7_a_persons_erasure_skips_the_grace_period_of_their_deleted_d
     assert '"id":"bob"' in office.read_log()
 
 
-def test_guarantee_7_an_erasure_delayed_by_a_hold_reports_that_waits_quietly_and_keeps_its_cutoff(office):
+def test_guarantee_7_an_erasure_delayed_by_a_hold_is_reported_and_keeps_its_cutoff(office):
     office.say(sample_commands.create_session(office.own, "ann", participants=["bob"]))
     office.call("people.hold", user="bob")
     assert office.call("people.preview", user="ann").held == ["bob"]
@@ -102,7 +102,7 @@ def test_guarantee_7_an_erasure_delayed_by_a_hold_reports_that_waits_quietly_and
     assert office.call("people.erase", "k", user="ann").done
 
 
-def test_guarantee_7_reusing_a_key_for_another_person_erases_them_too(office):
+def test_guarantee_7_reusing_an_idempotency_key_for_another_user_erases_that_user_too(office):
     assert office.call("people.erase", "k", user="ann").id != office.call("people.erase", "k", user="bob").id
     assert "likes tea" not in office.read_log()
 
@@ -121,14 +121,14 @@ def test_similar_names_are_shown_only_to_permitted_callers_and_never_erased(offi
         office.call("people.preview", user="a.n")
 
 
-def test_guarantee_7_somebody_who_only_searched_has_an_export_and_can_be_erased(office):
+def test_guarantee_7_a_user_who_has_only_searched_can_be_exported_and_erased(office):
     office.searched("cy", "my illness")
     office.searched("bob", "tea")
     assert [one["texts"] for one in office.call("people.export", user="cy").searches] == [["my illness"]]
     assert office.call("people.erase", user="cy").done
 
 
-def test_guarantee_7_erasing_a_tenant_spares_held_data_and_reports_the_hold(office):
+def test_guarantee_7_erasing_a_tenant_keeps_held_data_and_reports_the_hold(office):
     office.say(sample_commands.add_memory("of zoe", invoker="zoe"))
     office.say(sample_commands.delete_session(office.support, office.with_her, user="support"))
     office.searched("ann", "my illness")

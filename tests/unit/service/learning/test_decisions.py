@@ -84,7 +84,7 @@ def test_a_forgotten_statement_stays_hidden_after_a_memory_is_erased_even_in_an_
     assert "Alder" not in recall(person) + recall(memory.for_user(f"copy of {name}"))
 
 
-def test_a_recorded_verdict_does_not_apply_while_its_request_is_undone(person):
+def test_a_forget_request_has_no_effect_while_it_is_undone(person):
     (fact,) = say(person, "home", ADDRESS).added
     say(person, "request", REQUEST)
     person.delete(fact.id)
@@ -175,7 +175,7 @@ def test_a_contexts_filter_also_applies_to_the_sources_of_a_memory(person):
     assert HOME in recall(person, where={"channel": {"$ne": "shop"}})
 
 
-def test_a_filter_on_an_uncopied_key_warns_once(person, caplog):
+def test_filtering_on_metadata_that_learning_does_not_copy_warns_once(person, caplog):
     warn_of_uncopied_keys.cache_clear()
     (entry,) = tell(person, "home", ADDRESS, private=True, channel="clinic")
     recall(person, where=PUBLIC)
@@ -186,7 +186,7 @@ def test_a_filter_on_an_uncopied_key_warns_once(person, caplog):
         recall(person, where={"channel": {"$ne": "clinic"}})
     assert caplog.text.count("MNEMOLOG_LEARN_METADATA") == 1
 
-    # Following its advice ends the warning.
+    # The warning stops once its advice is followed.
     warn_of_uncopied_keys.cache_clear()
     caplog.clear()
     person.update(entry.id, metadata={"channel": "clinic"})
@@ -204,7 +204,7 @@ def test_a_metadata_filter_on_a_question_also_applies_to_its_answers(person):
     assert recall(person, where={"channel": {"$ne": "shop"}}, threshold=0).count("Alder Row is") == 2
 
 
-def test_a_filter_applies_to_an_echo_but_not_to_every_answer_that_saw_the_source(person):
+def test_a_metadata_filter_hides_echoes_but_not_unrelated_answers(person):
     person.add(HOME, metadata={"private": True}, pinned=True)
     take_turn(person, "echo", "Where do I live?", "At 12 Alder Row.")
     take_turn(person, "other", "Where do otters live?", "They live in rivers.")
@@ -250,7 +250,7 @@ def test_a_repeat_in_another_project_does_not_replace_the_first_projects_memory(
     assert list_texts(person) == [FORGET]
 
 
-def test_a_plan_offers_a_memory_that_learning_has_not_linked(person):
+def test_an_erasure_plan_suggests_related_memories_that_learning_has_not_linked(person):
     for chat, text in enumerate([ADDRESS, "Send parcels to 12 Alder Row.", "I play chess."]):
         say(person, str(chat), text)
     plan = person.plan_erasure(about=say(person, "request", REQUEST).added[0].id)
@@ -287,7 +287,7 @@ def test_an_edit_copies_only_the_configured_keys_even_without_learning(tmp_path)
 
 
 @pytest.mark.parametrize("way", ["delete", "retire"])
-def test_a_request_to_forget_affects_only_its_own_statement_among_those_without_a_memory(person, way):
+def test_a_forget_request_hides_only_the_matching_statement_after_its_memory_is_removed(person, way):
     for entry in say(person, "home", ADDRESS, "Alder Row is nice.", "I play chess.").added:
         getattr(person, way)(entry.id)
     (request,) = say(person, "request", REQUEST).retractions
@@ -328,7 +328,7 @@ def test_a_second_import_applies_a_request_to_forget_to_a_pinned_copy(memory, pe
 
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
-def test_a_reversal_leaves_out_what_was_learned_again(person, is_forgotten):
+def test_reversing_an_undo_skips_memories_that_were_learned_again(person, is_forgotten):
     chat = person.conversation("home")
     chat.add("user", ADDRESS)
     last = chat.add("user", "I play chess.")
@@ -344,7 +344,7 @@ def test_a_reversal_leaves_out_what_was_learned_again(person, is_forgotten):
 
 @pytest.mark.parametrize("copies", [1, 2], ids=["one copy", "two copies"])
 @pytest.mark.parametrize("decision", ["retire", "reword", "none"])
-def test_erasing_a_repetition_restores_its_earlier_copy_only_if_nobody_overruled_it(person, decision, copies):
+def test_erasing_a_repeated_fact_restores_its_earlier_copy_unless_it_was_overruled(person, decision, copies):
     say(person, "first", ADDRESS)
     for _ in range(copies):
         say(person, "again", ADDRESS)

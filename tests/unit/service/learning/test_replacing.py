@@ -45,7 +45,7 @@ def memory(tmp_path_factory, model):
 
 @pytest.fixture
 def learn(memory, model, monkeypatch):
-    """Learn each fact from a chat of its own. `pick` gets the options of each comparing question, and its pair."""
+    """Learn each fact from a separate chat. `pick` receives each comparison's options and the pair being compared."""
     monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test uses a different model with the same name
 
     def learn_facts(facts, pick, after_first=lambda _: None):
@@ -115,14 +115,14 @@ def test_a_small_model_is_not_even_offered_an_unrelated_memory(learn, model):
     ],
     ids=["retired", "emigrated"],
 )
-def test_a_model_that_passes_the_hard_controls_detects_a_distant_change(learn, change):
+def test_a_model_that_passes_the_hard_control_questions_can_replace_a_dissimilar_memory(learn, change):
     def pick(options, pair):
         return "changed A" if pair is None else "outdated" if tuple(pair) == change else options[0]
 
     assert list_texts(learn(change, pick)) == [change[1]]
 
 
-def test_the_hard_controls_are_not_asked_for_every_piece(model):
+def test_the_hard_control_questions_are_not_repeated_for_every_piece(model):
     model.reset().says = lambda request: models.confirm(request, agrees=False)
     reader = open_reader(Settings(extract_url=model.url, extract_model="capable"))
     asker = Controls(reader)
@@ -134,8 +134,8 @@ def test_a_confirmed_change_needs_no_shared_word(learn):
     assert list_texts(learn(MOVE, outdate_all_but_the_controls)) == [MOVE[1]]
 
 
-def test_a_model_that_mistakes_similar_notes_for_changes_retires_only_close_ones(learn):
-    """Like a small model, it can only recognize unrelated notes."""
+def test_a_model_that_confuses_similarity_with_change_retires_only_close_matches(learn):
+    """Simulate a small model that can only tell unrelated notes apart."""
     illnesses = ("The user has asthma.", "The user has diabetes.")
     degrees = ("The user has a degree in physics.", "The user has a degree in music.")
     drug = ("The user takes metformin daily.", "The user stopped taking metformin.")
@@ -181,7 +181,7 @@ def test_a_failed_control_question_is_logged(model, caplog):
     assert "the model stubborn failed a test question" in caplog.text
 
 
-def test_without_an_embedding_model_related_texts_share_a_word():
+def test_related_texts_are_found_by_shared_words_without_an_embedding_model():
     async def no_vectors(_):
         return None
 

@@ -38,7 +38,7 @@ def app(tmp_path_factory, model):
 
 
 def spend_all(app, tenant, *users):
-    """Let each user in turn spend tokens of a budget of 1,000 until it refuses; return how many each has got."""
+    """Let each user in turn spend from a budget of 1,000 tokens until refused. Return the amounts spent."""
     ports = app.services.ports
     budget = TokenBudget(ports.provenance, ports.queries, ports.bus, ports.clock, 1_000)
 
@@ -65,13 +65,13 @@ def test_a_tenants_only_active_user_gets_all_its_tokens(app):
     assert spend_all(app, tenant, "ann") == [1_000]
 
 
-def test_while_others_are_active_a_user_gets_half_of_the_remaining_tokens_and_a_program_all(app):
+def test_a_user_is_limited_to_half_the_remaining_tokens_while_others_are_active(app):
     tenant = uuid.uuid4().hex
     say(app.connect(tenant, "bob"), "Hello.")
     assert spend_all(app, tenant, "ann", "bob", "ann", None) == [500, 250, 0, 250]
 
 
-def test_a_user_whose_share_is_spent_gets_429_and_another_still_learns(app):
+def test_a_user_who_exhausts_their_share_gets_429_while_others_can_still_learn(app):
     tenant = uuid.uuid4().hex
     ann, bob = app.connect(tenant, "ann"), app.connect(tenant, "bob")
     say(bob, "I like tea.")
@@ -102,7 +102,7 @@ def test_an_unknown_model_in_a_space_blocks_only_its_owner(app, model):
 
 
 def list_turns(due, more):
-    """Return the order of jobs, whose first letters are their tenants and users."""
+    """Return the order in which jobs run. A job's first two letters identify its tenant and user."""
 
     def name_owners(jobs):
         return {job: (job[0], job[1]) for job in jobs.split()}
@@ -114,10 +114,10 @@ def list_turns(due, more):
     return asyncio.run(run())
 
 
-def test_tenants_take_turns_and_so_do_their_users():
+def test_learning_jobs_are_scheduled_round_robin_by_tenant_and_user():
     assert list_turns("Aa1 Aa2 Aa3 Ab1 Bc1 Bc2", "") == "Aa1 Bc1 Ab1 Bc2 Aa2 Aa3"
 
 
-def test_a_newcomer_does_not_wait_for_the_end_of_a_backlog(monkeypatch):
+def test_a_new_user_does_not_wait_for_another_users_backlog(monkeypatch):
     monkeypatch.setattr(round_robin, "_LOOK_AHEAD_SECONDS", 0)
     assert list_turns("Aa1 Aa2 Aa3", "Aa1 Aa2 Aa3 Aa4 Bb1") == "Aa1 Bb1 Aa2 Aa3"

@@ -1,4 +1,4 @@
-"""The model is told the day on which the person spoke, in the person's zone, wherever learning is started."""
+"""Every entry point for learning tells the model the message's date in the user's time zone."""
 
 import asyncio
 import json
@@ -48,7 +48,7 @@ def test_a_calls_time_zone_overrides_the_setting(tmp_path, model):
             assert read_date(model) == date
 
 
-def test_the_asynchronous_client_takes_a_zone(tmp_path, model):
+def test_the_async_client_accepts_a_time_zone(tmp_path, model):
     async def learn():
         async with open_memory(tmp_path, model, AsyncMemory) as memory:
             talk = memory.conversation("chat", user="ann")
@@ -71,7 +71,7 @@ def test_the_command_line_accepts_a_zone_and_refuses_an_unknown_one(tmp_path, mo
     assert (main([*command, "Asia/Seoul"]), read_date(model)) == (0, "2026-06-10 Wednesday")
 
 
-def test_background_learning_uses_the_setting(tmp_path, model):
+def test_background_learning_uses_the_configured_time_zone(tmp_path, model):
     # At any hour, one of these zones has a different date from UTC.
     zone = "Pacific/Kiritimati" if datetime.now(UTC).hour >= 11 else "Etc/GMT+12"
     with open_memory(tmp_path, model, learn_after=1, learn_timezone=zone) as memory:

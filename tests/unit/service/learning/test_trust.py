@@ -1,4 +1,4 @@
-"""A model that passes the hard control questions is trusted, and others are checked. Neither reads long answers."""
+"""Models that pass the hard control questions are trusted, and others are checked. Long answers are shortened."""
 
 import json
 import uuid
@@ -71,7 +71,7 @@ def list_answers_read(served):
     return [line["text"] for line in lines if line["by"] == "assistant" and not line.get("earlier")]
 
 
-def test_a_long_answer_is_read_as_its_outline_and_its_end(learn, served):
+def test_a_long_answer_is_summarized_by_its_outline_and_ending(learn, served):
     learn(["Which database?", OPTIONS, "And how is the second one installed?", OPTIONS], {})
     for answer in list_answers_read(served):
         assert len(answer) < len(OPTIONS) / 3

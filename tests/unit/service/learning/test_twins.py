@@ -1,4 +1,4 @@
-"""A change retires every memory that it outdates and is stored once. A repeat that says less is merged."""
+"""A change retires every memory that it outdates and is stored once. A less detailed repeat is merged."""
 
 import random
 import uuid
@@ -54,7 +54,7 @@ def person(memory):
 
 
 def tell(person, *names):
-    """Learn each text from a chat of its name, and return the last result."""
+    """Learn each text from a chat with the same name, and return the last result."""
     return [say(person, name, TEXTS[name]) for name in names][-1]
 
 
@@ -94,7 +94,7 @@ def test_an_undo_lists_the_duplicates_that_it_restores_and_can_be_reversed(perso
 
 
 @pytest.mark.parametrize("pinned", [DUE, NERVOUS])
-def test_a_pin_passes_to_the_change_and_back_to_the_original_duplicate(person, pinned):
+def test_a_pin_moves_to_the_change_and_back_to_the_original_duplicate(person, pinned):
     tell(person, "due", "nervous")
     person.update(next(entry.id for entry in person.list() if entry.text == pinned), pinned=True)
     tell(person, "may")
@@ -128,7 +128,7 @@ def test_duplicates_and_merged_repeats_survive_an_export_and_import(memory, pers
 
 
 @WAYS
-def test_a_repeat_that_says_less_is_merged_and_outlives_the_longer_one(person, way):
+def test_a_less_detailed_repeat_is_merged_and_restored_if_the_original_is_removed(person, way):
     (boat,) = tell(person, "both", "van", "boat").added
     assert (boat.retired, list_texts(person)) == ("repeated", [BOTH])
     assert not any(item.outdated for item in person.context("Is my boat here?").items)
@@ -149,7 +149,7 @@ def test_a_merged_repeat_can_be_restored(person):
     assert list_texts(person) == [BOTH, VAN]
 
 
-def test_removing_one_item_does_not_retire_its_list(person, served, monkeypatch):
+def test_retracting_one_item_does_not_retire_the_whole_list(person, served, monkeypatch):
     monkeypatch.setattr(served.says, "choose", lambda line: "changed A" if line["new"] == NO_BOAT else "none")
     tell(person, "both", "sunk")
     assert list_texts(person) == [BOTH, NO_BOAT]

@@ -1,4 +1,4 @@
-"""A search pays one timeout for a slow index, although it falls back to a second, lenient attempt."""
+"""A slow index costs a search only one timeout, despite the lenient fallback attempt."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from mnemolog.projections.vectors.freshness import Freshness
 pytestmark = pytest.mark.unit
 
 
-def test_the_fallback_of_a_search_gets_no_second_timeout(call, monkeypatch):
+def test_a_search_fallback_does_not_incur_a_second_timeout(call, monkeypatch):
     call("memories.add", text="Is allergic to peanuts.", user="ann")
     call("memories.search", query="peanuts", user="ann")
     now, guard = 0.0, QdrantGuard(None, 50)

@@ -32,7 +32,7 @@ DAYS, PHOTOS, VOUCHER = "For a refund, you have 30 days.", "A refund needs 2 pho
     ],
     ids=["figure", "removed", "negated", "condition", "emphasis", "label", "heading"],
 )
-def test_an_import_outdates_only_what_it_has_changed(tmp_path, old, new, outdated):
+def test_an_import_marks_only_answers_affected_by_its_changes_as_outdated(tmp_path, old, new, outdated):
     with Memory(":memory:", model="hashing", settings={"shared": True}) as memory:
 
         def publish(page, *answers):

@@ -39,7 +39,7 @@ def read(call):
 
 
 @pytest.mark.parametrize("roles", [("assistant", "user"), ("user", "assistant")])
-def test_equal_replies_stay_with_their_questions_and_equal_exchanges_appear_once(say, read, roles):
+def test_identical_replies_keep_their_questions_and_identical_exchanges_appear_once(say, read, roles):
     for food, reply in [("peanuts", "Yes."), ("eggs", "No."), ("eggs", "Yes."), ("peanuts", "Yes.")]:
         say([{"role": roles[0], "text": f"Are you allergic to {food}?"}, {"role": roles[1], "text": reply}])
     assert read() == "eggs? No. eggs? Yes. peanuts? Yes."
@@ -51,7 +51,7 @@ def test_a_reply_is_not_attached_to_the_question_before_an_erased_one(call, form
     assert read(threshold=0) == "peanuts? … No. eggs? Yes. milk? No."
 
 
-def test_where_skip_last_and_exclude_apply_to_both_question_and_reply(form, read):
+def test_context_filters_apply_to_both_question_and_reply(form, read):
     assert read(where={"role": "assistant"}) == "peanuts? … shellfish? … eggs? … milk?"
     assert read(where={"role": "user"}) == ""
     assert read(conversation="form", skip_last=3) == "peanuts? Yes. shellfish? No. eggs?"
@@ -86,7 +86,7 @@ def write_chat(*lines):
 
 
 @pytest.mark.parametrize("between", [(), ("a Gladly.", "u At seven.")])
-def test_an_exchange_stays_in_its_own_chat_beside_a_copy_in_another(say, read, between):
+def test_identical_exchanges_in_different_chats_each_keep_their_own_context(say, read, between):
     for guest, reply in [("my son Tom", "Yes."), ("Sue", "Yes."), ("me", "No.")]:
         say(write_chat(f"u Book a table for {guest}.", *between, "a Any allergy to peanuts?", f"u {reply}"), guest)
     block = read("Does my son Tom have an allergy to peanuts?")
@@ -94,7 +94,7 @@ def test_an_exchange_stays_in_its_own_chat_beside_a_copy_in_another(say, read, b
     assert block.count("peanuts? Yes.") == 2
 
 
-def test_an_exchange_stays_after_its_subject_beside_a_later_copy(say, read):
+def test_an_exchange_is_shown_with_its_own_subject_despite_a_later_duplicate(say, read):
     for fix, reply in [("login", "No."), ("typo", "yes please"), ("billing", "No.")]:
         say(write_chat(f"a The {fix} fix is ready.", "a Want me to merge it?", f"u {reply}"))
     assert "The login fix is ready. Want me to merge it? No." in read("Did I want to merge the login fix?")
@@ -110,7 +110,7 @@ def test_an_exchange_stays_after_its_subject_beside_a_later_copy(say, read):
         ("u Is that a nut?", "a No. Does it matter?", "u Then yes."),
     ],
 )
-def test_a_question_comes_with_all_of_its_short_replies_or_not_at_all(say, read, replies):
+def test_a_question_is_recalled_with_all_of_its_short_replies_or_not_at_all(say, read, replies):
     say(
         write_chat(
             "a Are you allergic to peanuts?",
@@ -123,13 +123,13 @@ def test_a_question_comes_with_all_of_its_short_replies_or_not_at_all(say, read,
     assert {block[: len(exchange)] for block in blocks} == {"", exchange}
 
 
-def test_a_long_run_of_questions_is_divided(say, read):
+def test_a_long_run_of_questions_is_split_to_fit_the_budget(say, read):
     say(write_chat(*(f"{'au'[number % 2]} Is it room {number}?" for number in range(100, 140))))
     assert "room 121? Is it room 122?" in read("Is it room 121?", budget=200)
 
 
 @pytest.mark.parametrize(("mark", "is_question"), [(";", True), ("\u037e", True), (".", False)])
-def test_a_greek_question_comes_with_its_reply(say, read, mark, is_question):
+def test_a_greek_question_is_recalled_with_its_reply(say, read, mark, is_question):
     say(write_chat(f"a Έχετε αλλεργία στα φιστίκια{mark}", "u Βεβαίως"))
     assert read("αλλεργία φιστίκια").endswith("Βεβαίως") == is_question
 
@@ -148,7 +148,7 @@ def make_chat(draw, subjects):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_no_reply_follows_a_question_that_it_did_not_answer_without_a_mark(call, say, seed):
+def test_a_gap_marker_separates_a_reply_from_any_question_it_did_not_answer(call, say, seed):
     draw, subjects = random.Random(seed), ["tea", "coffee", "the train"]
     stored = [message for name in "abc" for message in say(make_chat(draw, subjects), name)]
     for message in draw.sample(stored, len(stored) // 6):

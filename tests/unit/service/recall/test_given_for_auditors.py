@@ -27,7 +27,7 @@ def answer(app):
 
 
 @pytest.mark.parametrize(("user", "rights"), [(None, {"auditor"}), ("ida", {"person", "auditor"})])
-def test_an_auditor_gets_the_texts_and_is_recorded_as_one(app, answer, user, rights):
+def test_an_auditor_can_read_an_answers_sources_and_the_read_is_logged(app, answer, user, rights):
     ctx = Context(Principal("acme", f"token/{user}", user, frozenset(rights)))
     recorder = app.services.answers.ports.recorder
 
@@ -44,7 +44,7 @@ def test_an_auditor_gets_the_texts_and_is_recorded_as_one(app, answer, user, rig
 
 
 @pytest.mark.parametrize(("tenant", "rights"), [("bolt", {"auditor"}), ("acme", {"admin"})])
-def test_another_tenants_auditor_and_an_admin_get_nothing(app, answer, tenant, rights):
+def test_an_admin_or_another_tenants_auditor_cannot_read_an_answers_sources(app, answer, tenant, rights):
     with pytest.raises(ServiceError):
         app.run(
             app.services.call(Context(Principal(tenant, "token/x", None, frozenset(rights))), "answers.given", answer)

@@ -1,4 +1,4 @@
-"""Searches in conversations, contexts, and what answers were given, on the real services."""
+"""Tests for conversation search, contexts and answer sources, on the real services."""
 
 from datetime import UTC, datetime
 from functools import partial
@@ -26,7 +26,7 @@ def find(call):
     ]
 
 
-def test_only_this_persons_messages_with_this_agent_are_searched(call, context, say, find):
+def test_search_covers_only_the_users_messages_with_the_given_agent(call, context, say, find):
     say("tea of ann")
     say("tea of bob", user="bob")
     say("tea with the cook", agent="cook")
@@ -104,7 +104,7 @@ def test_without_a_record_the_sources_are_reconstructed_by_searching_the_past(ca
     "options", [{}, {"mode": "words"}, {"mode": "meaning"}, {"where": {"odd": 1}}, {"threshold": 0.5}]
 )
 @pytest.mark.parametrize("later", [1, 40])
-def test_the_past_is_ranked_and_filtered_like_the_present(call, options, later):
+def test_historical_search_ranks_and_filters_like_current_search(call, options, later):
     texts = ["green tea", "tea with milk and honey", "a green car", "teapots of Ann", "coffee", "green tea please"]
     memories = [{"text": text, "user": "ann", "metadata": {"odd": n % 2}} for n, text in enumerate(texts)]
     added = call("memories.add_many", memories=memories)["items"]
@@ -124,7 +124,7 @@ def test_the_past_is_ranked_and_filtered_like_the_present(call, options, later):
     assert [hit["score"] for hit in past] == pytest.approx([hit["score"] for hit in live], abs=1e-5)
 
 
-def test_among_equal_scores_the_identical_text_comes_first(call, say, find):
+def test_an_exact_match_ranks_first_among_equal_scores(call, say, find):
     texts = ["Mood today" + "!" * n for n in range(8)]
     call("memories.add_many", memories=[{"text": text, "user": "ann"} for text in texts])
     for text in texts:

@@ -35,7 +35,7 @@ def add_printers(memory, count, **fields):
     memory.wait_indexed(user=SHARED)
 
 
-def test_nothing_is_shared_until_the_setting_is_on_and_the_folder_keeps_it(tmp_path, caplog):
+def test_sharing_is_off_by_default_and_the_setting_persists_in_the_folder(tmp_path, caplog):
     with Memory(tmp_path, model="hashing") as first:
         with caplog.at_level(logging.WARNING):
             rule, _ = first.add_many([{"text": RULE, "pinned": True}, {"text": "Lunch is at noon."}], user=SHARED)
@@ -73,7 +73,7 @@ def test_disabling_sharing_stops_shared_reads_but_does_not_withdraw_a_running_tu
         assert not [index for index in indexes if SHARED in index or index.endswith(f"/{slot_in(rule.id)}")]
 
 
-def test_a_matching_memory_is_labelled_and_recorded_for_everybody(memory):
+def test_a_matching_shared_memory_is_labelled_and_recorded_for_every_user(memory):
     rule = memory.add(RULE, user=SHARED)
     for user in ("ann", "bob"):
         turn = memory.conversation("trip", user=user).begin_turn(QUESTION)
@@ -91,14 +91,14 @@ def test_a_matching_memory_is_labelled_and_recorded_for_everybody(memory):
     assert [message.user for message in memory.answers(rule.id)] == ["ann", "bob"]
 
 
-def test_a_follow_up_keeps_the_rule_of_its_request(memory):
+def test_a_follow_up_keeps_the_shared_memory_recalled_for_the_original_request(memory):
     memory.add(RULE, user=SHARED)
     chat = memory.conversation("trip", user="ann")
     chat.begin_turn(QUESTION).finish("Shall I look it up?")
     assert f"shared memory: {RULE}" in chat.begin_turn("Yes, please.").system
 
 
-def test_a_shared_memory_reaches_its_agent_and_those_who_include_that_agent(memory, shared_folder):
+def test_a_shared_memory_is_recalled_only_when_its_agent_is_included(memory, shared_folder):
     memory.add(RULE, user=SHARED, agent="team:sales")
     assert list_shared(memory) == []
     assert list_shared(memory, also=["team:sales"]) == [RULE]
@@ -121,7 +121,7 @@ def test_at_most_three_shared_memories_are_recalled_and_only_if_they_match(memor
     assert list_shared(memory, question, until="2020-01-01") == []
 
 
-def test_a_single_rule_needs_a_lower_score_than_one_among_many(memory):
+def test_a_lone_shared_rule_has_a_lower_recall_threshold_than_one_among_many(memory):
     question = "How much is refunded for hotel stays?"
     memory.add(RULE, user=SHARED)
     (hit,) = memory.search(question, user=SHARED)
@@ -129,7 +129,7 @@ def test_a_single_rule_needs_a_lower_score_than_one_among_many(memory):
     assert list_shared(memory, question) == [RULE]
 
 
-def test_an_overview_gets_only_the_pinned_ones(memory):
+def test_an_overview_includes_only_pinned_shared_memories(memory):
     question = "What do you know about me?"
     memory.add_many([{"text": f"People ask: {question}"}, {"text": "Be brief.", "pinned": True}], user=SHARED)
     assert list_shared(memory, question) == ["Be brief."]
@@ -273,9 +273,7 @@ def write_rule(name, sentences):
         ("Her tortoise ate {} dandelions before it fell asleep under a wheelbarrow.", 2),
     ],
 )
-def test_whole_rules_exceed_half_of_the_budget_only_if_the_persons_own_lines_match_weakly(
-    memory, own_text, whole_count
-):
+def test_shared_rules_exceed_half_the_budget_only_if_the_users_own_matches_are_weak(memory, own_text, whole_count):
     rules = [write_rule(name, 23) for name in ("sales", "legal", "design")]
     memory.add_many([{"text": text} for text in rules], user=SHARED)
     memory.add_many([{"text": own_text.format(n)} for n in range(30)], user="ann")
@@ -298,7 +296,7 @@ def test_a_truncated_rule_keeps_its_headings_and_says_that_it_is_incomplete(memo
 
 
 @pytest.mark.parametrize("page", ["badges", "parking"])
-def test_steps_take_the_place_of_a_short_paragraph_of_their_own_page(memory, page):
+def test_a_procedure_displaces_a_short_paragraph_from_the_same_page(memory, page):
     paragraphs = [f"Door badge: A new door badge is {colour}." for colour in ("red", "blue", "green", "white")]
     steps = "Door badge: For a new door badge:\n1. Sign it.\n2. Pay it."
     memory.add_many([{"text": text, "metadata": {"origin": "badges"}} for text in paragraphs], user=SHARED)
@@ -329,7 +327,7 @@ def test_a_section_requested_by_its_heading_beats_texts_with_the_same_words(memo
     assert section not in list_shared(memory, query, threshold=0, where={"section": {"$contains": "Desk"}})
 
 
-def test_the_parts_of_a_procedure_get_room_before_another_section(memory):
+def test_all_parts_of_a_procedure_take_priority_over_another_section(memory):
     first = f"Safe: (incomplete: part 1 of 2)\n{write_steps(1, 23)}"
     second = f"Safe: (incomplete: part 2 of 2)\n{write_steps(24, 45)}"
     share_sections(memory, first, second, "Safe / Care: " + "Keep the safe dry. " * 50)

@@ -1,4 +1,4 @@
-"""One store for each module. Each test has its own user."""
+"""Fixtures: one store per test module, and a separate user per test."""
 
 import uuid
 

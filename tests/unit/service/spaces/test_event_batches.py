@@ -13,7 +13,7 @@ def make_event(**fields):
     return SessionEvent(**{"user": "ida", "session": "order-7", "type": "note"} | fields)
 
 
-def test_one_expected_value_guards_the_whole_batch(memory, user, order):
+def test_a_single_expected_sequence_number_guards_the_whole_batch(memory, user, order):
     assert order.add_many(TWO, expected=0) == order.events()
     with pytest.raises(Conflict):
         order.add_many(TWO, expected=1)
@@ -55,7 +55,7 @@ def test_guarantee_2_a_rejected_batch_stores_nothing(memory, user, order, events
         (MemoryEvent(user="ida", text="Likes tea."), "one by one"),
     ],
 )
-def test_a_publisher_refuses_a_mixed_list(memory, second, message):
+def test_a_publisher_rejects_a_batch_of_incompatible_events(memory, second, message):
     with memory.publisher() as publisher, pytest.raises(producers.Invalid, match=message):
         publisher.publish([make_event(), second])
 

@@ -20,7 +20,7 @@ def read_fields(events):
 
 
 @pytest.mark.parametrize("model", [SessionEvent, NewSessionEvent, AgentEvent])
-def test_each_field_has_a_sample(model):
+def test_every_event_field_has_a_test_sample(model):
     assert model.model_fields.keys() - {"user", "expected", "session_id"} == FIELDS.keys()
 
 

@@ -24,7 +24,7 @@ def send(app):
 
 @pytest.fixture
 def send_overtaken(app, send, monkeypatch):
-    """Return a function that sends a write, and has another request done between its decision and its answer."""
+    """Return a function that sends a write, and runs another request between its decision and its response."""
     bus = app.services.ports.bus
     send_envelopes = bus.send_envelopes
     headers = {"authorization": send("GET", "/api/v2/version/").request.headers["authorization"]}
@@ -77,7 +77,7 @@ def test_events_are_returned_as_they_were_written(send, send_overtaken, method):
     assert stale.status_code == (422 if method == "PATCH" else 404)
 
 
-def test_each_of_many_writers_gets_its_own_version(app, send):
+def test_concurrent_writers_each_receive_their_own_version(app, send):
     url = "/api/v2/memory/{}/sessions/{}/".format(*open_session(send, "ann"))
     headers = {"authorization": send("GET", url).request.headers["authorization"]}
 

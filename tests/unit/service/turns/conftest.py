@@ -1,4 +1,4 @@
-"""One folder for each file, and a new person for each test."""
+"""Fixtures: one folder per test file, and a new user per test."""
 
 import pytest
 

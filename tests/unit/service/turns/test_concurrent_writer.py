@@ -10,7 +10,7 @@ from mnemolog.service.turns import use_cases
 pytestmark = pytest.mark.unit
 
 
-def test_a_message_that_overtakes_the_question_is_in_the_prompt(monkeypatch):
+def test_a_message_stored_concurrently_before_the_question_is_in_the_prompt(monkeypatch):
     store_messages = use_cases.store_messages
 
     async def let_another_writer_in_first(ports, ctx, conversation, messages):

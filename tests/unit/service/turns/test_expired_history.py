@@ -1,4 +1,4 @@
-"""A program keeps a chat's history for longer than the retention policy, and later answers repeat the old messages."""
+"""Tests for programs that keep chat history beyond the retention period, so that answers repeat expired text."""
 
 import asyncio
 import subprocess
@@ -83,7 +83,7 @@ def test_only_an_answer_that_repeats_erased_text_is_withdrawn(memory, chat, monk
 
 
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_every_version_of_an_edited_message_must_have_expired(memory, chat, monkeypatch, is_erased):
+def test_an_edited_message_counts_as_expired_only_if_all_its_versions_expired(memory, chat, monkeypatch, is_erased):
     (first,) = chat.sync([ADDRESS | {"content": "Hello."}], store=True)
     edit = chat.begin_turn(ADDRESS["content"], edits=first.id, metadata={REF: ADDRESS["ref"]})
     if is_erased:
@@ -94,7 +94,7 @@ def test_every_version_of_an_edited_message_must_have_expired(memory, chat, monk
 
 
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_a_reply_that_was_never_stored_is_treated_like_its_question(memory, chat, monkeypatch, is_erased):
+def test_an_unstored_reply_counts_as_erased_or_expired_like_its_question(memory, chat, monkeypatch, is_erased):
     (question,) = chat.sync([LOCKER], store=True)
     if is_erased:
         chat.delete_message(question.id)
@@ -144,7 +144,7 @@ def test_a_malformed_receipt_counts_as_an_erasure(memory, chat, messages):
     assert is_withdrawn(chat, [ADDRESS])
 
 
-def test_a_write_by_0_9_0_can_be_retried_and_its_receipt_counts_as_an_erasure(folder, tmp_path, monkeypatch):
+def test_a_write_from_release_0_9_0_can_be_retried_and_its_receipt_counts_as_an_erasure(folder, tmp_path, monkeypatch):
     arguments = {"role": "user", "text": ADDRESS["content"], "metadata": {REF: "address"}, "idempotency_key": "1"}
     program = f"""from mnemolog import Memory
 with Memory({str(folder)!r}) as memory:
@@ -159,7 +159,7 @@ with Memory({str(folder)!r}) as memory:
         assert is_withdrawn(chat, [ADDRESS])
 
 
-def test_an_adk_session_outlives_the_policy(folder, memory, monkeypatch):
+def test_an_adk_session_keeps_working_after_its_messages_expire(folder, memory, monkeypatch):
     event_class = pytest.importorskip("google.adk.events").Event
     session = pytest.importorskip("google.adk.sessions").Session(id="chat", app_name="shop", user_id="ida")
     service_class = pytest.importorskip("mnemolog.integrations.google_adk").MnemologMemoryService
@@ -204,7 +204,7 @@ def test_follow_ups_are_stored_after_the_question_has_expired(memory, chat, monk
     assert len(chat.messages()) == (days_until_first > 0) + (0 if is_erased else 2)
 
 
-def test_an_old_reply_between_expired_replies_is_not_taken_for_a_follow_up(memory, chat, monkeypatch):
+def test_an_old_reply_between_expired_replies_is_not_stored_as_a_follow_up(memory, chat, monkeypatch):
     chat.sync([*FARES[:2], FARES[3]], store=True)
     expire_messages(memory, monkeypatch)
     assert [held.state for held in chat.sync(FARES, store=True)] == ["gone"] * 4 + ["stored"]

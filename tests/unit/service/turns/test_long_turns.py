@@ -20,7 +20,7 @@ def run_steps(turn, call_ids):
 
 
 @pytest.mark.parametrize("key", ["1", None])
-def test_a_step_reads_as_many_rows_late_in_its_turn_as_early(talk, monkeypatch, key):
+def test_rows_read_per_step_do_not_grow_with_the_length_of_the_turn(talk, monkeypatch, key):
     counts = []
 
     def count_rows(owner, name):
@@ -52,7 +52,7 @@ def test_calls_without_unique_ids_are_kept_separate(talk, call_id):
     assert (str(retry.messages).count("returned: Fine."), retry.calls) == (9, [])
 
 
-def test_a_call_that_the_model_repeats_with_its_id_is_a_step_of_its_own(talk):
+def test_a_repeated_call_with_the_same_id_is_a_separate_step(talk):
     turn = talk.begin_turn("Poll.", idempotency_key="1")
     for number in range(8):
         turn.finish(call_tool("call_0"))
@@ -61,7 +61,7 @@ def test_a_call_that_the_model_repeats_with_its_id_is_a_step_of_its_own(talk):
     assert prompt.count('track({"order": 7}) returned: State') == 8
 
 
-def test_an_early_step_is_stored_once_however_late_its_retry(talk):
+def test_an_early_step_is_stored_once_however_late_it_is_retried(talk):
     turn = talk.begin_turn("Go.", idempotency_key="1")
     results = run_steps(turn, [f"c{number}" for number in range(9)])
     assert run_steps(talk.begin_turn("Go.", idempotency_key="1"), ["c0", "c8"]) == [results[0], results[8]]
@@ -85,7 +85,7 @@ def test_a_step_that_repeats_an_undone_or_erased_early_result_is_withdrawn(ann, 
     assert turn.finish(call_tool("last", SECRET)).withdrawn
 
 
-def test_a_step_carries_only_the_last_texts_and_is_withdrawn_once_an_older_one_is_erased(talk):
+def test_a_step_sends_only_recent_texts_but_is_withdrawn_if_an_older_one_is_erased(talk):
     turn = talk.begin_turn("Go.", idempotency_key="1")
     results = []
     for number in range(8):
@@ -102,7 +102,7 @@ def test_a_step_carries_only_the_last_texts_and_is_withdrawn_once_an_older_one_i
     assert not talk.begin_turn("Go.", idempotency_key="1").finish(call_tool("again")).withdrawn
 
 
-def test_a_retry_gets_in_full_what_the_turn_showed_but_not_what_the_program_listed_itself(talk):
+def test_a_retry_shows_turn_results_in_full_but_truncates_results_added_separately(talk):
     shown, listed = ("".join(f"{name} {number}\n" for number in range(3_000)) for name in ("shown", "listed"))
     turn = talk.begin_turn("Go.", idempotency_key="1")
     turn.finish(call_tool("c1"))
@@ -119,7 +119,7 @@ def end_reply(words, reason):
     return {"choices": [{"message": {"role": "assistant", "content": words}, "finish_reason": reason}]}
 
 
-def test_failed_replies_leave_the_history_but_paused_ones_stay(talk):
+def test_failed_replies_are_dropped_from_the_history_but_paused_ones_are_kept(talk):
     turn = talk.begin_turn("Well?")
     turn.finish(end_reply("The fee is 1", "error"))
     turn.finish(end_reply("I am searching.", "pause_turn"))
@@ -131,7 +131,7 @@ def test_failed_replies_leave_the_history_but_paused_ones_stay(talk):
 
 
 @pytest.mark.parametrize("reason", ["error", "pause_turn"])
-def test_an_unfinished_reply_leaves_an_open_call_open(talk, reason):
+def test_an_unfinished_reply_does_not_complete_a_pending_call(talk, reason):
     turn = talk.begin_turn("Go.", idempotency_key="1")
     turn.finish(call_tool("c1"))
     turn.finish(end_reply("One mo", reason))

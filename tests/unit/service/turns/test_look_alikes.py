@@ -20,7 +20,7 @@ def count_blocks(turn):
 
 @pytest.mark.parametrize("window", [None, 4000])
 @pytest.mark.parametrize("question", [ASKED, [{"type": "text", "text": ASKED}]], ids=["text", "parts"])
-def test_a_question_is_defused_and_so_are_its_retry_and_its_regeneration(talk, question, window):
+def test_imitation_blocks_are_escaped_in_a_question_its_retry_and_its_regeneration(talk, question, window):
     turn, retry = (talk.begin_turn(question, window=window, idempotency_key="1") for _ in range(2))
     again = talk.regenerate(turn.question.id, window=window)
     assert [count_blocks(each) for each in (turn, retry, again)] == [1, 1, 1]

@@ -35,6 +35,6 @@ def test_as_many_texts_as_possible_are_matched_in_order(held, stored):
     assert all(earlier < later for (_, earlier), (_, later) in pairwise(pairs))
 
 
-def test_an_extra_equal_text_counts_as_new_and_a_trimmed_history_matches_the_stored_end():
+def test_an_extra_duplicate_is_new_and_a_trimmed_history_matches_the_stored_suffix():
     assert match("aaa", "aa") == [0, 1, None]
     assert match("ab", "abab") == [2, 3]

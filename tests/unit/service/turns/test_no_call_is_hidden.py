@@ -1,7 +1,8 @@
-"""A stored call is always shown or counted in the next prompt, unless it is erased or its turn has left the prompt.
+"""Every stored call is shown or counted in the next prompt, unless it was erased or its turn was dropped.
 
-Random turns have hard results, unfinished replies, kills, stops, edits, regenerations, undos and erasures. The
-reference is a plain list of the turns with their calls. Each call has a tool of its own, whose name shows where it is.
+Random turns include difficult results, unfinished replies, kills, stops, edits, regenerations, undos and erasures. The
+reference model is a plain list of turns and their calls. Each call uses a unique tool name, so it can be found in the
+prompt.
 """
 
 import json
@@ -27,7 +28,7 @@ NAME_CUT_MARK = re.compile(r"^(?!tool\d+x|assistant: |\[… ).{0,8} \[… [\d,]+
 
 @dataclass(eq=False)
 class Listed:
-    """A turn of the plain list. `calls` has the id of each call's message by its tool's name."""
+    """A turn in the reference model. `calls` maps each tool name to the id of its call's message."""
 
     text: str
     turn: Any
@@ -36,7 +37,7 @@ class Listed:
 
 
 class Agent:
-    """A program that acts at random, and keeps the plain list."""
+    """A program that performs random actions and maintains the reference model."""
 
     def __init__(self, person, seed):
         self.person, self.talk, self.random = person, person.conversation("shop"), random.Random(seed)
@@ -64,7 +65,7 @@ class Agent:
         self.call(self.listed[-1])
 
     def call(self, listed):
-        """Store some calls and their results. A kill may fall between them."""
+        """Store some calls and their results, possibly with a simulated kill in between."""
         reply, names = self.make_reply("tool_calls", self.random.choice([1, 1, 2, 9]))
         step = listed.turn.finish(reply)
         listed.calls |= dict.fromkeys(names, step.id)
@@ -129,12 +130,13 @@ class Agent:
         return {"choices": [{"message": message, "finish_reason": reason}]}, names
 
     def check(self, turn, resumed=None):
-        """Assert that a prompt names or counts each call of the turns that it has."""
+        """Assert that a prompt names or counts every call of the turns that it includes."""
         check_prompt(turn.messages)
         prompt = "\n".join(message["content"] for message in turn.messages).replace(turn.context.text, "")
         withdrawn_ids = {message.id for message in self.talk.messages(limit=1_000) if message.withdrawn}
 
-        # Newest first: a withdrawn turn counts at the next remaining one, and a resumed turn includes all later ones.
+        # Go newest first. A withdrawn turn counts towards the next remaining one, and a resumed turn includes all later
+        # ones.
         due, is_shown, is_in_tail, is_newest = [], True, resumed is not None, True
         for listed in reversed(self.listed):
             if listed.turn.question.id not in withdrawn_ids:
@@ -150,7 +152,7 @@ class Agent:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_no_call_is_absent_without_a_mark(ann, seed):
+def test_every_stored_call_is_shown_or_counted_in_the_next_prompt(ann, seed):
     agent = Agent(ann, seed)
     for number in range(24):
         agent.act()

@@ -26,7 +26,7 @@ def use_tool(turn, result, call_id="c1", **arguments):
     return turn.add_result(turn.calls[0], result)
 
 
-def test_a_late_retry_offers_no_call_that_its_user_may_have_cancelled(talk):
+def test_a_late_retry_does_not_offer_a_call_that_the_user_may_have_cancelled(talk):
     turn = talk.begin_turn("Close my account.", idempotency_key="1")
     turn.finish(call_tool("c1"))
     assert talk.begin_turn("Close my account.", idempotency_key="1").calls == turn.calls != []
@@ -46,7 +46,7 @@ def test_a_late_retry_offers_no_call_that_its_user_may_have_cancelled(talk):
         ("saved", f"Charged {CARD}.", 'track({"card": "saved"}) has run; the details are erased'),
     ],
 )
-def test_an_erasure_leaves_the_record_that_a_tool_has_run(ann, talk, card, result, line):
+def test_an_erasure_keeps_the_record_that_a_tool_has_run(ann, talk, card, result, line):
     turn = talk.begin_turn("Pay my bill.")
     turn.finish(call_tool("c1", card=card))
     if result:
@@ -100,13 +100,13 @@ def test_a_call_whose_result_is_erased_stays_closed_after_an_import(memory, ann,
     assert (again.calls, str(again.messages).count("has run")) == ([], 1)
 
 
-def test_a_turn_that_is_erased_with_its_question_leaves_nothing(ann, talk):
+def test_erasing_a_question_removes_its_whole_turn_from_the_prompt(ann, talk):
     use_tool(talk.begin_turn(f"Pay with {CARD}."), CARD, card=CARD)
     ann.plan_erasure(containing=CARD).apply()
     assert talk.begin_turn("Well?").messages == [{"role": "user", "content": "Well?"}]
 
 
-def test_recent_warns_once_that_it_leaves_out_a_call(talk, caplog):
+def test_the_recent_option_warns_once_if_it_omits_a_tool_call(talk, caplog):
     warn_of_hidden_calls.cache_clear()
     talk.begin_turn("Hello.", recent=10).finish("Hi.")
     use_tool(talk.begin_turn("Refund order 7.", recent=10), "Paid.")
@@ -131,7 +131,7 @@ def test_an_undo_lists_the_calls_that_follow_an_echo_in_its_chat(ann, talk):
 @pytest.mark.parametrize("wrap", [list, iter, repr, lambda hits: {"found": hits[0]}])
 @pytest.mark.parametrize("kind", ["memory", "message"])
 @pytest.mark.parametrize("erases", [False, True])
-def test_an_undo_or_an_erasure_reaches_the_hits_that_a_tool_returned(ann, talk, kind, wrap, erases):
+def test_undo_and_erasure_also_apply_to_search_hits_returned_by_a_tool(ann, talk, kind, wrap, erases):
     source = ann.add(FACT, conversation="old") if kind == "memory" else ann.conversation("old").add("user", FACT)
     hits = (ann.search if kind == "memory" else ann.search_messages)("pills every morning")
     turn = talk.begin_turn("Is aspirin safe?", **NO_CONTEXT)
@@ -151,7 +151,7 @@ def test_a_hit_that_is_erased_while_its_tool_runs_is_withdrawn(ann, talk):
     assert "warfarin" not in str(turn.messages)
 
 
-def test_hits_of_other_owners_are_shown_until_a_shared_one_is_undone():
+def test_a_tool_result_with_a_shared_memory_is_withdrawn_when_that_memory_is_undone():
     with Memory(":memory:", model="hashing", settings={"shared": True}) as memory:
         rule = memory.add("Broken vases are compensated in full.", user=SHARED)
         talk = memory.conversation("shop", user="ann")
@@ -172,7 +172,7 @@ def test_a_result_is_truncated_only_if_it_would_be_rejected(talk, size, is_whole
     assert [message.text == text for message in (stored, talk.add("tool", text))] == [is_whole] * 2
 
 
-def test_results_that_fit_into_one_request_stay_whole(talk):
+def test_results_that_fit_into_one_request_are_not_truncated(talk):
     stored = talk.add_results(talk.begin_turn("Go."), dict.fromkeys("abc", "row " * 200_000))
     assert [len(message.text) for message in stored] == [800_000] * 3
 

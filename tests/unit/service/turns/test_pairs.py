@@ -68,7 +68,7 @@ def chat_at_random(talk, seed):
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_joined_pages_equal_the_whole_conversation_and_each_has_its_size(talk, seed, monkeypatch):
+def test_pages_are_full_and_concatenate_to_the_whole_conversation(talk, seed, monkeypatch):
     chat_at_random(talk, seed)
     whole = talk.messages()
     assert [message.number for message in whole] != sorted(message.number for message in whole)

@@ -43,7 +43,7 @@ def test_an_echo_of_expired_sources_is_kept_unless_another_source_was_erased(mem
     assert turns[1].finish(ECHO).withdrawn, "a source of this answer was erased"
 
 
-def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeypatch):
+def test_a_turn_retried_after_weeks_does_not_offer_its_calls_again(memory, monkeypatch):
     chat = memory.conversation("shop", user="ann")
     turn = chat.begin_turn("Refund order 7.", idempotency_key="17")
     turn.finish(call_tool("call"))
@@ -55,7 +55,7 @@ def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeyp
     assert list(retry.calls) == []
 
 
-def test_a_file_that_is_resumed_after_days_duplicates_and_reverts_nothing(memory, monkeypatch, tmp_path, capsys):
+def test_a_file_resumed_after_days_neither_duplicates_nor_reverts_anything(memory, monkeypatch, tmp_path, capsys):
     def publish(*memories):
         file = tmp_path / "events.jsonl"
         file.write_text("\n".join(json.dumps({"type": "memories.add.v1", "data": data}) for data in memories))
@@ -68,7 +68,7 @@ def test_a_file_that_is_resumed_after_days_duplicates_and_reverts_nothing(memory
     ]
     assert publish(*lines) == 0
     memory.add("Bergen", user="ann", key="home")
-    memory.forget(user="dan", receipt=True)  # It waits for the eraser, so the slot is quiet afterwards.
+    memory.forget(user="dan", receipt=True)  # Waits for the eraser, which leaves the slot idle.
 
     pass_days(monkeypatch, 3)
     assert publish(*lines, {"user": "ann", "text": "Cats"}) == 1
@@ -96,7 +96,7 @@ def test_publishing_turns_again_after_days_restores_no_erased_message(memory, mo
 
 
 class Crash(BaseException):
-    """Ends a turn like a killed process, without storing the tool's result."""
+    """Simulates a process that is killed before storing the tool's result."""
 
 
 @pytest.mark.parametrize("interruption", [Crash, Waiting])

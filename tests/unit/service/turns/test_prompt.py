@@ -53,7 +53,7 @@ def test_roles_alternate_and_each_message_appears_once(messages, instructions, c
 
 
 @pytest.mark.parametrize("link", [{}, {"question": "-2"}])
-def test_an_answer_whose_question_is_missing_joins_no_other_turn(link):
+def test_an_answer_without_its_question_is_not_attached_to_another_turn(link):
     rows = make_rows(
         {"role": "ASSISTANT", "content": "Paris.", **link},
         {"role": "USER", "content": "Spain?"},

@@ -54,7 +54,7 @@ def test_the_retry_of_an_undone_edit_withdraws_nothing(ann):
     assert read_state(ann) == ORIGINAL
 
 
-def test_an_undo_of_the_whole_chat_or_of_a_later_turn_brings_nothing_back(ann):
+def test_undoing_a_whole_chat_or_a_later_turn_does_not_revert_an_edit(ann):
     talk = ann.conversation("health")
     talk.begin_turn("I take aspirin.", edits=store_chat(ann)).finish("Good.")
     later = talk.begin_turn("I like tea.").question
@@ -117,7 +117,7 @@ def test_an_interrupted_fork_is_completed_by_its_retry(call, monkeypatch, sent_r
     assert call("memories.page", user="ann")["items"] == []
 
 
-def test_a_restore_has_the_chat_from_before_a_lost_edit_unless_that_chat_was_undone(data, monkeypatch):
+def test_a_restore_that_loses_an_edit_returns_the_original_chat_unless_it_was_undone(data, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     users = ("edited", "edit undone", "chat undone")
     with Memory(data) as memory:

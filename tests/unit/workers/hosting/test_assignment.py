@@ -30,7 +30,7 @@ def test_a_stopping_worker_ignores_a_new_assignment() -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            await asyncio.sleep(0)  # the new assignment arrives while this closes
+            await asyncio.sleep(0)  # the new assignment arrives during shutdown
             running.discard(partition)
 
     async def story() -> None:
@@ -61,7 +61,7 @@ def test_guarantee_1_a_reassigned_partition_waits_for_its_old_task() -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            for _ in range(9):  # A few turns of the loop, in which the new task could start too early.
+            for _ in range(9):  # Yield, so that the new task could start too early.
                 await asyncio.sleep(0)
             saved.append("saved")
 
@@ -106,13 +106,13 @@ def test_only_a_lasting_outage_starts_a_rebalance(monkeypatch):
     asyncio.run(assignment._watch_store(nullcontext(probe)))
 
     assert reported_at == outages
-    # Only the long outage counts. Its start and its end each cause a rebalance, once they have lasted for 13 s.
+    # Only the long outage counts. Its start and end each trigger a rebalance after 13 s.
     assert rebalances == [(43, False, True), (113, True, False)]
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
-    """All workers of an overloaded server then report the same state, so no partition moves."""
+    """All workers of an overloaded store report the same state, so no partition moves."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
@@ -141,8 +141,8 @@ def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
     assert rebalances == [False, True]
 
 
-def test_a_member_that_is_cut_off_from_its_group_takes_no_partition_back(monkeypatch):
-    """It would fence the peer that owns the partition by now."""
+def test_a_member_cut_off_from_its_group_does_not_reclaim_partitions(monkeypatch):
+    """Reclaiming a partition would fence the peer that now owns it."""
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.HEARTBEAT_SECONDS", 0)
     assignment = Assignment(Cluster("nowhere:1", 1), "memory.commands", "sequencer", None)
     assign(assignment, [])
@@ -159,8 +159,8 @@ def test_a_member_that_is_cut_off_from_its_group_takes_no_partition_back(monkeyp
     asyncio.run(run())
 
 
-def test_a_standby_that_hangs_is_not_offered_as_caught_up(monkeypatch):
-    """After a network cut, it would get the partition immediately, and block it for the whole replay."""
+def test_a_hanging_standby_is_not_reported_as_caught_up(monkeypatch):
+    """After a network cut, the standby would get the partition at once and block it for the whole replay."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     assignment = Assignment(Cluster("nowhere:1", 2), "memory.commands", "sequencer", None)

@@ -65,7 +65,7 @@ def build_batch(offset, keys, *, is_control=False):
 
 
 def test_an_empty_control_batch_is_skipped():
-    """Kafka's log cleaner leaves such batches. Real markers still end an aborted transaction."""
+    """Kafka's log cleaner leaves empty control batches. Real markers must still end an aborted transaction."""
     abort_marker = bytes(4)
     batches = [
         build_batch(0, [], is_control=True),

@@ -1,4 +1,4 @@
-"""A closed connection leaves no records in the kernel, which would go on sending them."""
+"""A closed connection leaves no unsent records in the kernel, which would otherwise keep sending them."""
 
 import asyncio
 import socket
@@ -46,7 +46,7 @@ def test_a_request_just_after_a_reset_can_be_retried_on_uvloop(options):
     async def send_after_reset(port):
         connection = await open_connection("127.0.0.1", port, **options)
         connection._writer.transport.abort()
-        await asyncio.sleep(0)  # The transport closes before the connection learns of it.
+        await asyncio.sleep(0)  # The transport closes before the connection notices.
         with pytest.raises(KafkaConnectionError):
             await connection.send(ProduceRequest(None, -1, 100, []))
 

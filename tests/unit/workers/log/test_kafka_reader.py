@@ -1,4 +1,4 @@
-"""Reading an offset that Kafka has already deleted."""
+"""Tests for reading an offset that Kafka has already deleted."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Consumer:
     """A consumer of a topic that begins at offset 99. Every fetch is out of range."""
 
     def __init__(self, error: KafkaError | None) -> None:
-        """`error` is raised by the lookup of the first offset."""
+        """`error` is raised when the first offset is looked up."""
         self._error = error
         self._fetcher = SimpleNamespace()
 
@@ -39,11 +39,10 @@ class Consumer:
         return 1
 
     async def getmany(self, *_: object, **__: object) -> Any:
-        """Fail as for a deleted offset."""
+        """Fail as if the offset had been deleted."""
         raise OffsetOutOfRangeError({})
 
     async def beginning_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the first offset, or raise the error."""
         if self._error is not None:
             raise self._error
         return dict.fromkeys(partitions, 99)
@@ -63,7 +62,7 @@ def test_a_failure_after_an_out_of_range_read_raises_unavailable(error: KafkaErr
 
 
 def test_deleted_facts_are_never_skipped_silently() -> None:
-    """The error names the setting that accepts exactly this loss."""
+    """The error names the setting that lets the operator accept this loss."""
     reader = PartitionReader(Cluster("nowhere:1", skipped=frozenset({(0, 50)})), "memory.facts", 0)
     reader._consumer = Consumer(None)
     with pytest.raises(Unavailable, match=r"deleted offsets 0 to 98 .* MNEMOLOG_SKIP_FACTS=0@98"):

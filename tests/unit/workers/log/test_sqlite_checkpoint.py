@@ -30,7 +30,6 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def database(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open the database, with a table."""
     with closing(connect(path, durable=True)) as opened:
         opened.execute("CREATE TABLE said (text TEXT)")
         yield opened
@@ -70,12 +69,12 @@ def test_the_thread_checkpoints_once_enough_was_committed(
     ],
 )
 def test_only_sqlite_versions_without_the_wal_reset_bug_checkpoint_concurrently(version: str, *, safe: bool) -> None:
-    """The versions are from https://sqlite.org/wal.html#walresetbug."""
+    """The version numbers are from https://sqlite.org/wal.html#walresetbug."""
     assert can_checkpoint_concurrently(tuple(map(int, version.split(".")))) is safe
 
 
 def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, database: sqlite3.Connection) -> None:
-    """The bug needs a commit that resets the log as a checkpoint starts, so the checkpoint waits for the writer."""
+    """The WAL-reset bug needs a commit that coincides with a checkpoint, so the checkpoint waits for the writer."""
     asked = threading.Event()
 
     class Asking(sqlite3.Connection):
@@ -104,7 +103,7 @@ def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, databas
 def test_a_file_stays_intact_with_two_writers_and_a_checkpoint_thread(
     path: Path, database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A checkpoint after every commit gives the WAL-reset bug the most chances."""
+    """Checkpointing after every commit maximizes the chance of hitting the WAL-reset bug."""
     monkeypatch.setattr(sqlite_checkpoint, "_EVERY", 1)
     checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
 
@@ -165,8 +164,8 @@ def test_stopping_the_thread_does_not_checkpoint(path: Path, database: sqlite3.C
     assert not is_checkpointed(path, "few")
 
 
-def test_a_checkpoint_keeps_the_locks_of_this_process(path: Path, database: sqlite3.Connection) -> None:
-    """Otherwise another process would think that it closes the last connection, and delete the write-ahead log."""
+def test_a_checkpoint_preserves_the_processs_file_locks(path: Path, database: sqlite3.Connection) -> None:
+    """Without the locks, another process would assume it holds the last connection and delete the write-ahead log."""
     checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
     checkpointer.start()
     try:

@@ -31,7 +31,6 @@ class Budget(TypedDict, total=False):
 
 
 def zeros(count: int) -> bytes:
-    """Return zeros instead of random bytes."""
     return bytes(count)
 
 
@@ -44,14 +43,14 @@ def hide(story: Story, changes: int = 2) -> str:
     return memory
 
 
-def test_nothing_is_proposed_when_nothing_waits() -> None:
+def test_nothing_is_proposed_if_no_erasure_is_pending() -> None:
     """The eraser ignores a live memory, and a memory that was small enough to be erased at once."""
     story = given(add_memory(), add_memory("another"))
     story.when(delete_memory(story.id("memory")))
     assert not proposals(story.state, zeros)
 
 
-def test_one_range_is_proposed_for_each_waiting_stream() -> None:
+def test_one_range_is_proposed_for_each_pending_stream() -> None:
     """Each proposal has the eraser as its actor, and the memory's tenant and slot."""
     story = given(tenant="acme/labs")
     waiting = {hide(story) for _ in range(3)}
@@ -64,7 +63,7 @@ def test_one_range_is_proposed_for_each_waiting_stream() -> None:
         assert envelope.command.target.kind == "memory"
 
 
-def test_the_fact_budget_is_shared_among_the_waiting_streams() -> None:
+def test_the_fact_budget_is_shared_among_the_pending_streams() -> None:
     """Three streams each get a third of the budget, which is 100 by default, but at least one fact."""
     story = given()
     for _ in range(3):
@@ -89,8 +88,8 @@ def test_a_range_proposed_twice_has_the_same_command_id() -> None:
     assert following.headers["ce_id"] != first.headers["ce_id"]
 
 
-def test_each_proposal_has_a_secret_of_its_own() -> None:
-    """Salts of erasures come from fresh entropy, 32 bytes a command."""
+def test_each_proposal_has_a_unique_secret() -> None:
+    """Erasure salts come from 32 bytes of fresh entropy per command."""
     story = given()
     hide(story)
     hide(story)
@@ -111,7 +110,7 @@ def test_at_most_twenty_ranges_are_proposed_per_round() -> None:
         for record in proposed:
             story.when(decode_command(record).command, by=ACTOR)
             story.only(MemoryErased)
-    assert rounds == 4  # Each stream has two ranges: two rounds for the first 20 streams, and two for the other 5.
+    assert rounds == 4  # Two ranges per stream: two rounds for the first 20 streams, and two for the other 5.
     assert {type(story.body(story.stream("memory", n))) for n in range(25)} == {Ended}
 
 

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.unit
 
 
 @story
-async def test_the_limit_survives_restarts_and_repeated_aborts_mention_quotas(monkeypatch, caplog):
+async def test_the_batch_limit_survives_restarts_and_repeated_aborts_log_a_quota_hint(monkeypatch, caplog):
     sizes = []
 
     class AbortingTwice(MemoryLog):

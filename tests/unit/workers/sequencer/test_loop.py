@@ -38,15 +38,12 @@ NOON = 1_795_003_200_000_000
 
 @dataclass
 class Partition:
-    """One partition of a log, with its sequencer."""
-
     log: Any
     snapshot: MemorySnapshot = field(default_factory=lambda: MemorySnapshot(b"k" * 32))
     numbers: Any = field(default_factory=itertools.count)
     sequencing: SequencerLoop = field(init=False)
 
     def __post_init__(self) -> None:
-        """Create the sequencer, without starting it."""
         self.sequencing = SequencerLoop(self.log, lambda: self.snapshot, Rules())
 
     def record(self, command: Command, identifier: str = "") -> CommandRecord:
@@ -57,7 +54,7 @@ class Partition:
         return encode_command(Envelope(name, "acme", "client/x", slot, bytes([n]) * 32, command))
 
     async def decide(self, *commands: Command | CommandRecord) -> Transaction:
-        """Append commands and have them decided as one batch."""
+        """Append commands and process them as one batch."""
         await self.log.append(0, [c if isinstance(c, CommandRecord) else self.record(c) for c in commands])
         transaction = await self.sequencing.step()
         assert transaction is not None
@@ -69,13 +66,13 @@ class Partition:
 
 
 def make_partition(marker: Sequence[int] = (0,)) -> Partition:
-    """Return an empty partition whose transactions are followed by these numbers of markers, in a cycle."""
+    """Return an empty partition that appends the given numbers of markers after transactions, cyclically."""
     markers = itertools.cycle(marker)
     return Partition(MemoryLog(lambda: NOON, marker=lambda: next(markers)))
 
 
 def memory_of(transaction: Transaction) -> str:
-    """Return the id of the memory that a transaction's first fact is about."""
+    """Return the memory id of a transaction's first fact."""
     return own_id(transaction.facts[0].headers["stream"])
 
 
@@ -93,7 +90,7 @@ def test_an_empty_log_has_nothing_to_replay_or_decide() -> None:
     asyncio.run(story())
 
 
-def test_a_step_before_the_start_raises() -> None:
+def test_stepping_the_sequencer_before_starting_it_raises() -> None:
     with pytest.raises(RuntimeError, match="has not been started"):
         asyncio.run(make_partition().sequencing.step())
 
@@ -135,7 +132,7 @@ def test_guarantee_1_a_snapshot_of_a_longer_log_is_discarded() -> None:
     asyncio.run(story())
 
 
-def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -> None:
+def test_guarantee_2_a_command_is_decided_again_if_the_log_has_lost_its_facts() -> None:
     """The loss is found even if markers fill the lost offsets. Facts that were erased do not count as lost."""
 
     async def story() -> None:
@@ -152,7 +149,7 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
         assert transaction is not None
         assert [fact.key for fact in transaction.facts] == [fact.key for fact in lost.facts]
         restarted.sequencing.save()
-        restarted.numbers = itertools.count(9)  # beyond the command ids already in use
+        restarted.numbers = itertools.count(9)  # skip the command ids already in use
         await restarted.decide(sample_commands.delete_memory(memory_of(transaction)))
         partition.log.compact(0)
         assert (
@@ -163,7 +160,7 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
 
 
 def test_guarantee_2_facts_of_another_command_log_are_refused() -> None:
-    """The command log must have the last decided command, at its offset."""
+    """The command log must contain the last decided command at its recorded offset."""
 
     async def story() -> None:
         partition = make_partition()
@@ -181,7 +178,7 @@ def test_guarantee_2_facts_of_another_command_log_are_refused() -> None:
     asyncio.run(story())
 
 
-def test_guarantee_9_deleted_undecided_commands_stop_the_start() -> None:
+def test_guarantee_9_startup_fails_if_undecided_commands_were_deleted() -> None:
     """The error names both offsets, and `accept_loss` overrides it. Decided commands may be deleted."""
 
     async def story() -> None:
@@ -201,7 +198,7 @@ def test_guarantee_9_deleted_undecided_commands_stop_the_start() -> None:
     asyncio.run(story())
 
 
-def test_an_unknown_fact_type_stops_the_start() -> None:
+def test_startup_fails_on_an_unknown_fact_type() -> None:
     """Skipping the fact could change later decisions."""
 
     async def story() -> None:
@@ -245,7 +242,7 @@ def test_guarantee_2_a_restart_recovers_the_position_after_rejected_commands() -
     asyncio.run(story())
 
 
-def test_a_long_replay_saves_as_it_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_replay_saves_its_progress_periodically(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a crash, the replay resumes from the last save."""
     monkeypatch.setattr(replay, "_SAVE_EVERY", 4)
     monkeypatch.setattr(replay, "_PAGE_FACTS", 2)
@@ -297,7 +294,7 @@ def test_guarantee_1_a_failed_transaction_requires_a_restart_from_the_log() -> N
 
 @pytest.mark.parametrize("error", [Unavailable("the disk does not answer"), Corrupt("the file is damaged")])
 @pytest.mark.parametrize("read", ["acceptances", "stream"])
-def test_guarantee_2_a_state_that_cannot_be_read_decides_nothing(
+def test_guarantee_2_no_command_is_decided_if_the_state_cannot_be_read(
     read: str, error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The command is not at fault, so it is neither rejected nor dead-lettered. It is decided after a restart."""
@@ -355,7 +352,7 @@ def test_a_batch_ends_at_the_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize("batch", [("reject",), ("accept", "reject"), ("accept", "repeat"), ("reject", "accept")])
 def test_guarantee_2_the_last_command_of_a_batch_is_never_decided_twice(batch: tuple[str, ...]) -> None:
-    """If it leaves no fact, a control record stores the position."""
+    """If the last command produces no fact, a control record stores the position."""
 
     async def story() -> None:
         partition = make_partition()
@@ -384,7 +381,7 @@ def test_guarantee_2_the_last_command_of_a_batch_is_never_decided_twice(batch: t
 
 
 def test_guarantee_3_a_retry_queued_behind_the_erasure_returns_the_original_result(tmp_path: Path) -> None:
-    """The retry carries the erased text again, so its command is scrubbed from the files, too."""
+    """The retry contains the erased text, so its command is also scrubbed from the files."""
 
     async def story() -> None:
         partition = Partition(SqliteLog(tmp_path / "m.db", lambda: NOON))
@@ -462,7 +459,7 @@ def test_a_duplicate_proposal_erases_no_fact_twice(monkeypatch: pytest.MonkeyPat
 
 
 def test_guarantee_7_a_restart_resumes_unfinished_erasures(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This works with a snapshot and without one."""
+    """Erasures resume both with and without a snapshot."""
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 2)
 
     async def story() -> None:

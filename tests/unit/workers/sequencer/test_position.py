@@ -17,7 +17,6 @@ pytestmark = pytest.mark.unit
 
 
 def records(*offsets: int) -> list[CommandRecord]:
-    """Return records at these offsets."""
     return [CommandRecord("0", {}, None, offset) for offset in offsets]
 
 
@@ -44,7 +43,7 @@ def test_guarantee_2_a_gap_before_a_record_causes_one_reread() -> None:
     assert intake.holes == 0
 
 
-def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
+def test_offset_gaps_are_counted_only_after_a_reread_confirms_them() -> None:
     """Only two reads that begin with the same record prove that offsets 3 and 4 are empty."""
     intake = CommandIntake()
     assert intake.admit(3, 0, records(9)) is None
@@ -54,7 +53,7 @@ def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
     assert intake.holes == 2
 
 
-def test_guarantee_2_each_hole_is_reread_separately_and_counted() -> None:
+def test_guarantee_2_each_offset_gap_is_reread_separately_and_counted() -> None:
     """The records before a hole are admitted at once. The holes are at offsets 2, 3 and 6."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1, 4, 5, 7))) == [0, 1]
@@ -76,13 +75,13 @@ def test_guarantee_9_deleted_unread_commands_stop_the_partition() -> None:
     assert intake.holes == 0
 
 
-def test_retention_up_to_the_position_loses_no_command() -> None:
+def test_deleting_records_up_to_the_current_position_loses_no_command() -> None:
     """The log may start at the position, or before it."""
     assert offsets(CommandIntake().admit(8, 8, records(8))) == [8]
     assert offsets(CommandIntake().admit(8, 7, records(7, 8))) == [8]
 
 
-def test_transaction_markers_lose_no_command() -> None:
+def test_transaction_markers_do_not_cause_commands_to_be_skipped() -> None:
     """Two markers follow each command, so the commands are at offsets 0, 3, 6 and 9."""
     pipeline = Pipeline(marker=lambda: 2)
     for n in range(4):
@@ -93,7 +92,7 @@ def test_transaction_markers_lose_no_command() -> None:
     assert sequencing._intake.holes == 6
 
 
-def test_guarantee_9_the_sequencer_stops_where_unread_commands_are_gone() -> None:
+def test_guarantee_9_the_sequencer_stops_if_unread_commands_were_deleted() -> None:
     """No command after the loss is decided, and the position stays."""
     pipeline = Pipeline()
     pipeline.say(add_memory())

@@ -79,7 +79,7 @@ def test_guarantee_1_a_paged_replay_saves_its_progress(monkeypatch: pytest.Monke
 
 
 def test_guarantee_1_a_replay_of_a_compacted_log_reaches_its_end() -> None:
-    """This holds even if compaction has removed the last records."""
+    """The replay reaches the end even if compaction has removed the last records."""
     pipeline = make_history()
     pipeline.log.compact(0, nulls=True)
     state, read_count = run_replay(pipeline)
@@ -105,7 +105,7 @@ def test_a_command_log_that_is_too_short_is_rejected() -> None:
 
 
 def test_guarantee_2_a_different_last_command_is_rejected() -> None:
-    """The id of the last decided command must be the one that the facts name, if the log still has it."""
+    """If the log still has the last decided command, its id must match the one in the facts."""
     pipeline = make_history()
     commands = pipeline.log._partitions[0].commands
     commands[-1] = replace(commands[-1], headers={**commands[-1].headers, "ce_id": "somebody-elses"})
@@ -123,7 +123,7 @@ def test_deleted_undecided_commands_stop_the_replay() -> None:
 
 
 def test_a_replay_accepts_that_decided_commands_were_deleted() -> None:
-    """The last decided command may be missing, and so may all before it."""
+    """The last decided command and all earlier ones may be missing."""
     pipeline = make_history()
     del pipeline.log._partitions[0].commands[-1]
     assert run_replay(pipeline)[0].position == Position(0, 6)
@@ -132,7 +132,7 @@ def test_a_replay_accepts_that_decided_commands_were_deleted() -> None:
 
 
 def test_guarantee_1_an_unknown_fact_stops_the_replay() -> None:
-    """A fact of a type that this code does not know is never skipped, and the state stays before it."""
+    """A fact of an unknown type is never skipped, and the state stops just before it."""
     pipeline = make_history()
     facts = pipeline.log._partitions[0].facts
     facts[2] = replace(facts[2], headers={**facts[2].headers, "ce_type": "memory.memory-dreamt.v1"})
@@ -143,7 +143,7 @@ def test_guarantee_1_an_unknown_fact_stops_the_replay() -> None:
 
 
 def test_a_snapshot_ahead_of_the_log_is_discarded() -> None:
-    """It belongs to another log, so the sequencer starts from the facts alone."""
+    """The snapshot belongs to another log, so the sequencer rebuilds its state from the facts."""
     pipeline, other = make_history(), Pipeline()
     pipeline.sequencings[0].save()
     other.say(add_memory())

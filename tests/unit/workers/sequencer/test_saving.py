@@ -28,7 +28,7 @@ pytestmark = pytest.mark.unit
 
 
 class Partition:
-    """A partition with a snapshot file, whose clock a test moves."""
+    """A partition with a snapshot file and a fake clock."""
 
     def __init__(self, folder, database):
         self.folder, self.database = folder, database
@@ -91,7 +91,7 @@ def test_additions_are_saved_after_half_a_minute_even_if_no_command_follows(part
 
 @pytest.mark.parametrize(("partitions", "saved_offset"), [(1, 0), (2, 150)])
 def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatch, partitions, saved_offset):
-    """One process may own all partitions. So 150 facts fit into a limit of 250, but not into half of it."""
+    """One process may own all partitions, so they share the limit. 150 facts fit into 250, but not into half of it."""
     monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 250)
 
     async def story():
@@ -104,7 +104,7 @@ def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatc
     asyncio.run(story())
 
 
-def test_a_crash_leaves_no_more_to_replay_than_the_limit(partition, monkeypatch):
+def test_the_replay_after_a_crash_is_bounded_by_the_unsaved_limit(partition, monkeypatch):
     """Every third batch of 50 exceeds the limit and is saved, so only the seventh is replayed."""
     monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 120)
 
@@ -133,7 +133,7 @@ def test_a_standby_takes_over_with_its_unsaved_state(partition):
 
 
 @pytest.mark.parametrize(("missed_count", "saved_offset"), [(3, 0), (30, 80)])
-def test_a_take_over_waits_for_a_save_only_after_a_long_replay(partition, monkeypatch, missed_count, saved_offset):
+def test_a_takeover_waits_for_a_save_only_after_a_long_replay(partition, monkeypatch, missed_count, saved_offset):
     monkeypatch.setattr(replay, "_SAVE_EVERY", 20)
 
     async def story():
@@ -150,7 +150,7 @@ def test_a_take_over_waits_for_a_save_only_after_a_long_replay(partition, monkey
 
 
 def test_a_standby_saves_once_no_more_facts_arrive(partition):
-    """If the owner has failed, the save is done before its session times out."""
+    """If the owner has failed, the standby saves before the owner's session times out."""
 
     async def story():
         owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
@@ -171,8 +171,8 @@ def test_a_standby_saves_once_no_more_facts_arrive(partition):
 
 
 @pytest.mark.parametrize("role", ["owner", "standby"])
-def test_guarantee_7_an_erased_digest_leaves_the_files_within_five_seconds(partition, role):
-    """That includes the write-ahead log. An open read transaction only delays it."""
+def test_guarantee_7_an_erased_digest_is_removed_from_disk_within_five_seconds(partition, role):
+    """The digest is also removed from the write-ahead log. An open read transaction only delays the removal."""
 
     async def story():
         owner = snapshot_writer = partition.create_loop()

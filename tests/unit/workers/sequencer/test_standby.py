@@ -59,7 +59,7 @@ class Group:
 
 
 def describe(database):
-    """Return what a snapshot has, without what depends on its key or on the order of its saves."""
+    """Return a snapshot's contents, except for values that depend on its key or on the order of saves."""
     queries = (
         "SELECT * FROM state_slots",
         "SELECT name FROM state_streams",
@@ -83,7 +83,7 @@ def add_memories(count):
     return [sample_commands.add_memory(f"text {number}") for number in range(count)]
 
 
-def test_a_takeover_replays_only_what_came_after_the_last_round(group, monkeypatch):
+def test_a_takeover_replays_only_the_facts_that_the_standby_has_not_seen(group, monkeypatch):
     monkeypatch.setattr(standby_module, "_PAGE_FACTS", 2)
 
     async def story():
@@ -97,7 +97,7 @@ def test_a_takeover_replays_only_what_came_after_the_last_round(group, monkeypat
     asyncio.run(story())
 
 
-def test_records_that_fill_a_page_alone_are_followed(group, monkeypatch):
+def test_a_standby_follows_records_that_are_larger_than_a_page(group, monkeypatch):
     monkeypatch.setattr(records, "READ_BYTES", 1)
 
     async def story():
@@ -122,7 +122,7 @@ def test_guarantee_1_a_standby_drops_lost_facts_even_if_the_log_has_regrown(grou
         group.standby.save()
         group.log.lose(0, kept_end)
         await group.owner.start()
-        if regrown_count:  # The lost commands are decided again, in one batch and so at other offsets.
+        if regrown_count:  # Decide the lost commands again in one batch, at different offsets.
             await group.decide(*add_memories(regrown_count))
         if looks_again:
             await group.standby.catch_up()
@@ -132,7 +132,7 @@ def test_guarantee_1_a_standby_drops_lost_facts_even_if_the_log_has_regrown(grou
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_guarantee_7_a_standby_drops_what_the_owner_erases_however_late_it_reads(group, seed):
+def test_guarantee_7_a_lagging_standby_still_applies_the_owners_erasures(group, seed):
     rng = random.Random(seed)
 
     async def story():
