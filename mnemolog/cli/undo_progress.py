@@ -51,14 +51,14 @@ def apply_with_progress(
 
 
 def _list_answer_times(plan: Undone, until: str | None) -> list[datetime]:
-    """Return the times of the plan's answers up to `until`. Indirect echoes may be later than that."""
+    """Return the creation times of the plan's answers, excluding any indirect echoes after `until`."""
     return [
         answer.created for answer in plan.answers if until is None or answer.created <= datetime.fromisoformat(until)
     ]
 
 
 def _join_parts(plan: Undone, parts: Sequence[Undone]) -> Undone:
-    """Merge the results of the parts. An answer is an echo if it is one in any part."""
+    """Merge the results of a split undo. An answer counts as an echo if any part reported it as one."""
     answers = [answer for part in parts for answer in part.answers]
     # Echoes sort last, so they overwrite the other entries of the same answer.
     by_id = {answer.id: answer for answer in sorted(answers, key=lambda answer: (answer.echo, answer.possible))}

@@ -60,7 +60,6 @@ class ErasedPoints:
         return NotPurged(VECTORS, len(self._erased_at), min(self._erased_at.values(), default=None))
 
     async def _read_removals(self, partition: int) -> None:
-        """Record the removals that neither the index nor an earlier check has seen."""
         offset = max(self._offsets[partition], await self._index.checkpoint(partition) or 0)
         end = await self._log.end(partition)
         for _ in range(_PAGES_AT_ONCE):

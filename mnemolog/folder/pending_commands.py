@@ -32,7 +32,7 @@ class PendingCommand(NamedTuple):
 
     record: CommandRecord
     loop: asyncio.AbstractEventLoop
-    appended: asyncio.Future[int] | None  # None if the caller needs no offset
+    appended: asyncio.Future[int] | None  # None if the caller doesn't need the offset
     outcome: asyncio.Future[Outcome]
 
 
@@ -107,7 +107,7 @@ _PROPOSALS_ALONE, BESIDE = 50, 3
 Raising the second limit to 15 tripled write latency.
 """
 _WRITING_SECONDS = 1.0
-"""How long after a user's last command users still count as writing."""
+"""Users are considered active for this long after their last command."""
 # After a round with at least `_CROWD_COMMANDS` commands, poll for more every `_PAUSE_SECONDS`.
 _CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
@@ -136,7 +136,7 @@ class PendingQueue:
 
     @property
     def users_write(self) -> bool:
-        """Whether a user's command was taken recently."""
+        """Whether a user has sent a command recently."""
         return time.monotonic() - self._last_write_at < _WRITING_SECONDS
 
     def take(self, seconds: float) -> list[PendingCommand]:

@@ -89,7 +89,6 @@ def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
 
 
 def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
-    """Return an OpenAPI Operation Object, and add its referenced schemas to `schemas`."""
     declared_parameters = [*operation.parameters]
     declared_parameters += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
     path_names = _PATH_PARAMETER.findall(operation.path)
@@ -175,7 +174,6 @@ def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[s
 
 
 def _list_implied_errors(operation: Operation) -> list[int]:
-    """Return the implicit error statuses of an authenticated operation."""
     if operation.entrance == "open":
         return []
 
@@ -191,5 +189,4 @@ def _list_implied_errors(operation: Operation) -> list[int]:
 
 
 def _lift_refs(schema: Any) -> Any:
-    """Return a schema whose references point to the document's components."""
     return replace_refs(schema, lambda ref: {"$ref": ref.replace("#/$defs/", COMPONENTS)})

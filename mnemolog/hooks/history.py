@@ -81,7 +81,6 @@ class History:
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
 
     def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
-        """Return the conversation's last message if it has one of these markers and is not withdrawn."""
         messages = self._caller.call_with_retry("conversations.messages", self._conversation | {"last": 1})["items"]
         return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
@@ -95,7 +94,6 @@ class History:
             turn["has_missed_context"] = len(state.given) < given_count
 
     def _follow_cut(self) -> None:
-        """Withdraw the last turns if Codex has rolled them back."""
         turns = self._state.turns
         if not turns:
             return
@@ -131,7 +129,10 @@ class History:
         self._caller.call_with_retry("undo.apply", request | {"user": user, "agent": agent})
 
     def _inherit(self, end: int) -> None:
-        """Inherit the parent's state. `claude --fork-session` only writes its transcript with the first prompt."""
+        """Copy the parent conversation's state into a fork.
+
+        This may have to wait, because `claude --fork-session` doesn't write a transcript until the first prompt.
+        """
         state = self._state
         if (origin := self._transcript.find_origin(end)) is None:
             # If the transcript is still empty, look again at the next event.

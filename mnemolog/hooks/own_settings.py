@@ -77,7 +77,6 @@ def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
 
 
 def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
-    """Return the settings with the API key in `program` replaced or removed."""
     program = json.loads(settings.program or "{}")
     program.pop("extract_key", None)
     program |= {"extract_key": key} if key else {}

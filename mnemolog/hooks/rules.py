@@ -177,5 +177,4 @@ def shorten(text: str) -> str:
 
 
 def _fold(text: str) -> str:
-    """Normalize a text for comparison, ignoring case, spacing and final punctuation."""
     return " ".join(text.casefold().split()).rstrip(".!…")

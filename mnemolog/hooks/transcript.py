@@ -168,7 +168,6 @@ def _is_codex_prompt(row: Row, turn: str | None) -> bool:
 
 
 def _is_claude_prompt(row: Row, turn: str | None) -> bool:
-    """Return whether a row is a prompt that the user typed in this `turn`, or in any turn if that is None."""
     if any(map(row.get, ("isMeta", "isSidechain", "isCompactSummary"))):
         return False
 

@@ -213,7 +213,6 @@ def explain_unreachable(error: BaseException) -> str:
 
 
 def _parse_retry_after(headers: Mapping[str, str]) -> float | None:
-    """Return the delay in the Retry-After header, which may also be a date, or None if it is missing or invalid."""
     text = headers.get("retry-after", "")
     with suppress(ValueError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()

@@ -145,7 +145,6 @@ class ScopedSearch:
     async def _find_memories(
         self, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
     ) -> SearchAnswer:
-        """Return the owner's best memories for a context, followed by any matching shared memories."""
         own = self._memories.find(self._find_partition(scope), scope, ask_for_memories(question, topic), query)
         if not question.with_shared or topic.is_overview:  # Overviews don't include shared memories.
             return await own

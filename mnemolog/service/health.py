@@ -12,7 +12,10 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.service.use_case import UseCases
 
 WRITES = "writes"
-"""A write failure does not make a server unready, because all servers share the log and can still answer reads."""
+"""The name of the write check.
+
+Failing it does not make a server unready, since reads still work and all servers share the log.
+"""
 
 
 class Health(UseCases):

@@ -23,7 +23,7 @@ def normalize_id(identifier: str, noun: str) -> str:
 
 async def send_deletion(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
     """Send a delete command. A retry with the same idempotency key succeeds, although the entity is gone."""
-    if kind == "memory" and ctx.principal.user is None:  # A person cannot delete shared memories anyway.
+    if kind == "memory" and ctx.principal.user is None:  # Only unrestricted callers can delete shared memories.
         user = await ports.queries.user_of(ctx.tenant, kind, identifier)
         await ports.people.holds.protect_evidence(ctx.tenant, user, ids={identifier})
 
@@ -33,8 +33,8 @@ async def send_deletion(ports: Ports, ctx: Context, kind: ThingKind, identifier:
     if ctx.idempotency_key is None:
         raise not_found_error(kind)
 
-    # Only the log knows whether this is a retry. If it is not, the error must look like the guard's for another
-    # person's entity, so it names no command and no other reason.
+    # Send the command, since only the log can recognise a retry. Otherwise raise a plain not-found error, identical to
+    # the one for another user's entity.
     attempt = replace(ctx, positions={})
     (result,) = await ports.bus.send_many(attempt, [command])
     if isinstance(result, Rejected):

@@ -133,7 +133,7 @@ class Recorder:
     def take(self) -> Sequence[UsageRecord]:
         """Return the changed records. Call `mark_written` or `put_back` before the next `take`."""
         with self._lock:
-            # A record with queries is closed, so that later reads do not write the same queries again (rule 6).
+            # Close records that contain queries, so that the same queries are never written twice (rule 6).
             if not self._told_of_erasures:
                 for series in [series for series in self._changed if self._rolling[series].queries]:
                     self._close_record(series)
@@ -159,7 +159,7 @@ class Recorder:
             for series, open_record in self._being_written.items():
                 if self._rolling.setdefault(series, open_record) is open_record:
                     self._changed.add(series)
-                else:  # a new hour has begun, and a series holds only one record
+                else:  # A record for the next hour has replaced this one, so its reads are dropped.
                     self.dropped += open_record.calls
             self._being_written = {}
 
@@ -261,7 +261,7 @@ class Recorder:
         """Start a new record, or return None if there is no room."""
         previous_record = self._rolling.get(series)
         if previous_record is not None and series in self._changed:
-            # The record's hour is over, but it has not been written yet, so keep counting in it.
+            # Keep using the previous hour's record until it has been written.
             return previous_record
         if previous_record is None and len(self._rolling) >= self._max_records and not self._make_room():
             return None

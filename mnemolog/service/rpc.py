@@ -17,7 +17,7 @@ from mnemolog.service.models import parse_json_object
 from mnemolog.service.services import Services
 from mnemolog.service.streamed import encode_result
 
-logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
+logger = logging.getLogger("mnemolog.gateway")  # Operators filter on this logger name.
 _AWAY = "a store or worker is unreachable, rebuilding or lagging; try again shortly"
 _EDITED = "some of this data was edited in the database directly, and is not shown; see /health/ready for what to do"
 
@@ -63,7 +63,8 @@ def explain_error(error: Exception, operation: str, command_id: str | None = Non
 
     logger.warning("cannot serve %s at the moment: %s", operation, error)
     if command_id is None and isinstance(error, Damaged):
-        return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # too long for clients to wait and retry
+        # Use a long delay to stop clients from retrying.
+        return ServiceError(Failure.AWAY, str(error), retry_after=3_600)
     if command_id is None:
         return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
     detail = f"command {command_id} was accepted, but cannot be read yet; do not retry it; read again shortly"

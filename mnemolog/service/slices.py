@@ -48,6 +48,6 @@ async def read_slice(
 
 
 def _is_last_page(size: int, skip: int, top: int | None) -> bool:
-    if size == 0 and skip:  # The rows may have ended anywhere before this page.
+    if size == 0 and skip:  # An empty page does not show where the rows ended.
         return False
     return top is None or size < top

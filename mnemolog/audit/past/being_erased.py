@@ -178,7 +178,7 @@ class VisibilityFilter:
     """A stateful predicate for facts that are not being erased. Call it on every fact, in the log's order."""
 
     def __init__(self, hiding: HidingReader) -> None:
-        """`hiding` must have read the log to its end."""
+        """Create the filter. The `hiding` reader must already have read the whole log."""
         self._hiding = hiding
 
     def __call__(self, record: FactRecord) -> bool:

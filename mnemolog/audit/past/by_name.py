@@ -28,7 +28,6 @@ class NameScan:
     """Selects the streams that may have had the requested names, along with their possible parents."""
 
     def __init__(self, question: AuditQuestion, slots: Collection[int], moment: Moment) -> None:
-        """Only facts in `slots` are considered."""
         self._wanted_names = nonempty(session=question.session, group=question.conversation)
         self._is_of_tenant = AuditSubject(tenant=question.tenant).wants
         self._slots = slots
@@ -59,7 +58,6 @@ class NameScan:
         return [*self._last_before.values(), *self._first_after.values()]
 
     def _take(self, record: FactRecord) -> bool:
-        """Inspect a record, and return whether it is a fact of a stream that may be selected."""
         if not self._is_of_tenant(record) or (slot := int(record.headers["slot"])) not in self._slots:
             return False
         is_covered = self._moment.covers(record)

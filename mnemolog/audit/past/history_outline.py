@@ -212,7 +212,6 @@ class _OutlineBuilder:
         return self._outline, unknown_streams
 
     def _take_erasure(self, record: FactRecord, erasure: _Item) -> bool:
-        """Add the entries of the facts that an erasure has removed, and return whether there are any."""
         fact = decode_fact(record, linked=False)
         self._streams_with_erasures.add(erasure.stream)
         for entry in list_erased_entries(fact):
@@ -255,7 +254,7 @@ class _OutlineBuilder:
 
 
 def _sort_by_time(items: list[_Item]) -> None:
-    """Merge the items of several slots. An erased fact without a timestamp stays before the next fact of its slot."""
+    """Sort items by time. Erased facts without a timestamp use that of the next fact in their slot."""
     next_time = 0
     # A slot's last item always has a timestamp, because an erased fact is always followed by its erasure.
     for item in reversed(items):

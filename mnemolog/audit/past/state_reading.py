@@ -24,7 +24,6 @@ class StateReading:
     """A context manager that reads whole rows. A row that was erased in the meantime is added to `state.lost`."""
 
     def __init__(self, open_log: OpenFacts, project: Project, state: PastState) -> None:
-        """`state` is the result of the first pass."""
         self.state = state
         self._open_log = open_log
         self._project = project

@@ -76,7 +76,7 @@ class _ErasedFact(NamedTuple):
 
 
 class _Coverage:
-    """Determines which entities may be part of an erasure, using rules 1 and 2."""
+    """Determines whether an entity may be part of an erasure, based on its id or the time when it was erased."""
 
     def __init__(self, footprint: Footprint, erasures: Sequence[Fact]) -> None:
         self._listed = frozenset(footprint.things)
@@ -112,7 +112,7 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
         if coverage.includes(erased.erased_by.stream, erased.subject):
             footprint.time = max(footprint.time, erased.erased_by.time)
 
-    # Anything erased by then may be part of this erasure (rule 3).
+    # Also include anything that was erased before this erasure ended, since it may be part of it.
     erased_keys = set()
     for subject, version, erased_by in erased_facts:
         if erased_by.time <= footprint.time:

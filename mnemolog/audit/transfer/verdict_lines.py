@@ -160,7 +160,6 @@ class VerdictPlanner:
 
 
 def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) -> Command | None:
-    """Return a command that adds a message's missing verdicts, or None if none are missing."""
     added = facts[0].payload
     recorded = _fold_verdicts(facts)
     # Ids sort by time, so a verdict from a later request replaces one whose request was undone.
@@ -175,7 +174,6 @@ def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) 
 
 
 def _fold_learned(facts: Sequence[Fact]) -> MemoryState | None:
-    """Return the state after these facts, or None unless they belong to a learned memory."""
     added = facts[0].payload
     if not isinstance(added, MemoryAdded) or added.learned is None:
         return None

@@ -70,7 +70,7 @@ class _Slot:
     roots: dict[int, bytes] = field(default_factory=dict)
     """The tree's root at each size that appears in a signed head."""
     holes: list[tuple[int, int]] = field(default_factory=list)
-    """Maps each erased fact's ordinal to the ordinal of its `Erased` fact."""
+    """A pair for each erased fact: its ordinal, and the ordinal of the fact that erased it."""
 
 
 class ChainCheck:
@@ -237,7 +237,7 @@ class ChainCheck:
         self._extend_chain(name, stream, version, link, stated_chain)
 
     def _check_placement(self, record: FactRecord, slot: int) -> None:
-        """Report why `_check_fact` found a fact's headers wrong. This always reports a difference."""
+        """Report the specific problem with a fact whose headers failed `_check_fact`."""
         if partition_of(slot, self._partitions) != self.partition:
             self._differences.wrong(
                 f"fact {record.key} has slot {slot}, which does not belong to partition {self.partition}"
@@ -248,7 +248,6 @@ class ChainCheck:
             self._differences.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
 
     def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, stated_chain: str) -> None:
-        """Add a link to its stream's chain, or buffer it if an earlier version is missing."""
         if version < stream.next or version in stream.waiting or version in stream.took:
             self._differences.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
         elif version > stream.next:
@@ -280,7 +279,6 @@ class ChainCheck:
         stream.next += 1
 
     def _extend_slot(self, slot: int, slot_state: _Slot, ordinal: int, link: bytes, key: str) -> None:
-        """Add a link and any buffered successors to its slot's tree, or buffer it if there is a gap."""
         if ordinal < slot_state.tree.size or ordinal in slot_state.waiting:
             self._differences.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
             return
@@ -296,7 +294,6 @@ class ChainCheck:
             next_link = slot_state.waiting.pop(slot_state.tree.size, None) if slot_state.waiting else None
 
     def _add_erased_links(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
-        """Add the links that an `Erased` fact preserves for the facts that it erased."""
         stream = self._streams[name]
         slot_state = self._slots[slot]
         for erased_fact in canonical_json.reread(value)["body"]["took"]:

@@ -39,7 +39,7 @@ class EmbeddingCheck:
     """Finds points whose vector does not match the embedding of their text."""
 
     def __init__(self, embed: EmbedTexts, embed_in_other_precision: EmbedTexts | None = None) -> None:
-        """Only models with two precisions need the second function. It is called for close but unequal vectors."""
+        """`embed_in_other_precision` is used to recheck near matches, for models that can run in two precisions."""
         self._embed = embed
         self._embed_in_other_precision = embed_in_other_precision
         self._batch: list[tuple[StoredPoint, str]] = []
@@ -61,7 +61,7 @@ class EmbeddingCheck:
         return self._wrong_ids
 
     def _compare_batch(self) -> None:
-        """Embed the batch's texts, and record the wrong vectors. Vectors that are only close await `_find_swapped`."""
+        """Embed the batch's texts and record any mismatches. Near matches are left for `_find_swapped`."""
         batch, self._batch = self._batch, []
         if not batch:
             return
@@ -87,7 +87,7 @@ class EmbeddingCheck:
                     self._close.append(_CloseVector(point.id, _normalise(point.vector), expected))
 
     def _find_swapped(self) -> None:
-        """Flag close vectors that exactly match an expected vector, which must belong to another text (rule 3)."""
+        """Detect swapped vectors: near matches that are identical to the embedding of a different text."""
         close, self._close = self._close, []
         if close:
             expected = np.concatenate([vector.expected for vector in close])

@@ -37,10 +37,9 @@ class LeftoverCheck:
     """Tracks the erasures in a partition's commands and facts, which must be passed in log order."""
 
     def __init__(self, state: StateReader) -> None:
-        """All facts are folded into `state`."""
         self._state = state
         self._begun: dict[str, tuple[bytes, float]] = {}
-        """Maps each erasure's id to its owner's hash and, if specified, the ordinal below which it erases."""
+        """Maps each erasure's id to a hash of its owner and the ordinal that it erases up to."""
         self._whole_space_command = ""  # the id of the last command that may erase a space with its sessions
         self._finished: dict[bytes, tuple[float, str]] = {}
         """For each owner or space hash, the ordinal below which nothing may remain, and the closing fact's stream."""

@@ -171,7 +171,6 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
 
 
 async def _find_fold_end(partition: int, check: Check, end: int) -> int:
-    """Return the offset to fold the views to: the stored views' offset, capped at `end`."""
     if (views := check.views) is None:
         return end
 
@@ -235,7 +234,6 @@ async def _verify_in_parallel(
 async def _compare_views(
     log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences, *, end: int
 ) -> int | None:
-    """Fold and compare the views. Return the number of rows compared, or None if there are no views."""
     try:
         await fold_to(log, folded, partition, await _find_fold_end(partition, check, end))
         return None if check.views is None else await compare(log, check.views, folded, partition, differences)

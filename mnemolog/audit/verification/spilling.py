@@ -37,7 +37,6 @@ class SpillingDict(MutableMapping[str, _V]):
         self._recent[key] = value
 
     def __delitem__(self, key: str) -> None:
-        """Delete an entry from both memory and the file."""
         stored = self._file is not None and self._file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
         if key in self._recent or not stored:
             del self._recent[key]  # raises KeyError if neither has it

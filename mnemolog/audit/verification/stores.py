@@ -189,7 +189,6 @@ async def _index_differences(
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
-    """Describe how a stored row differs from the log, or return "" if it matches."""
     expected_fields = folded.rows.get(row.key)
     if expected_fields is None:
         return f"row {row.key} exists, but should not according to the log"
@@ -214,7 +213,6 @@ def _has_same_field(left: Mapping[str, Any], right: Mapping[str, Any], name: str
 
 
 def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
-    """Describe how an index differs from the expected digest and size, or return "" if it matches."""
     if index.digest != digest:
         return f"index {index.name} has members that do not match the log"
     if index.size != size:

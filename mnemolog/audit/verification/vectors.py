@@ -152,12 +152,10 @@ async def _drop_changed_meanwhile(
 
 
 def _list_changed(record: FactRecord) -> list[str]:
-    """Return the ids of the memory or the message whose vector a fact may have added or changed."""
     return [own_id(record.headers.get(name, "")) for name in ("stream", "ce_subject")]
 
 
 def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
-    """Check a point that must belong to a message, and describe the problem or return ""."""
     scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
     if scope is None:
         return f"vector {point.id} exists, but according to the log there is no such memory or message"
@@ -167,7 +165,6 @@ def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], v
 
 
 def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
-    """Describe how a point differs from its memory, or return "" if it matches."""
     if point.version != memory.version:
         return (
             f"vector {point.id} was built from text version {point.version}, "

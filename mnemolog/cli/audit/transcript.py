@@ -140,5 +140,4 @@ def _describe_erased(lost: Json, session_names: Mapping[str, str]) -> str:
 
 
 def _format_time(timestamp: str) -> str:
-    """Shorten `2026-12-18T14:30:00.000000Z` to `2026-12-18 14:30:00`."""
     return timestamp.partition(".")[0].replace("T", " ")

@@ -92,7 +92,6 @@ def _is_unfinished_object(line: str) -> bool:
 
 
 def _is_complete_object(line: str) -> bool:
-    """Return whether a line is a complete object, even an invalid one."""
     text = line.strip().rstrip(",")
     if not text.startswith("{") or _is_unfinished_object(text):
         return False

@@ -61,7 +61,6 @@ def _index_sections(stored: StoredUnits) -> defaultdict[str, _Section]:
 
 
 def _shorten_unit(unit: Unit, section: _Section, report: ImportReport) -> Unit | None:
-    """Remove a unit's edited paragraphs. Return None if no paragraphs remain."""
     for entry, imported_lines in section.edits:
         if remove_layout(unit.body) in section.imported_bodies:
             break  # This unit was imported before, so the writer handles any edits to it.

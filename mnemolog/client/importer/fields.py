@@ -205,7 +205,6 @@ def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped],
 
 
 def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
-    """Flag the turns in which the user pins, lists or drops rules."""
     is_about_rules = False
     for item in parsed:
         if isinstance(item, Skipped):

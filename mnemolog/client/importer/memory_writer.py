@@ -163,7 +163,6 @@ class MemoryWriter:
         return row | {"pinned": True} if row and old.pinned else row
 
     def _retire_old_rows(self) -> None:
-        """Retire the former forms of shared rows, once the new ones are stored."""
         self._report.add_new_forms(len(self._old_rows), "tables")
         for old, items in self._old_rows.values():
             is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows

@@ -68,20 +68,20 @@ def choose_forms(
 
     outdated_paths = []
     for page, entries in earlier.entries.items():
-        # Rule 3: even splitting by paragraph would undo an edit, so skip the page.
+        # Skip the page if even splitting it by paragraph would undo a manual edit.
         if merged := earlier.find_merged_edit(page):
             report.add_kept(f"{page.path} is not updated, because {_explain_edit(merged)}")
             del chosen.units[page]
             chosen.untouched_ids.update(entry.id for entry in entries)
             continue
 
-        # Rule 2: convert the page on request, unless that would undo an edit.
+        # Convert the page to sections if requested, unless that would undo a manual edit.
         edit = earlier.find_edit(page)
         if new_form and edit is None:
             chosen.former_units.update(earlier.units[page])
             continue
 
-        # Rule 1: keep the paragraph-based form, and report this only if the new form would differ.
+        # Keep splitting the page by paragraph, and only report this if splitting by section would differ.
         if earlier.units[page].keys() != chosen.units[page].keys():
             if new_form and edit:
                 report.notices.append(f"{page.path} keeps its earlier form, because {_explain_edit(edit)}")

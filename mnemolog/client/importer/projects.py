@@ -117,7 +117,6 @@ def _find_claude_folder(file: ExportFile) -> Path | None:
 
 
 def _flatten(path: str) -> str:
-    """Convert a project path to Claude Code's folder name."""
     return re.sub("[^A-Za-z0-9]", "-", path)
 
 

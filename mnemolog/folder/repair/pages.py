@@ -221,7 +221,6 @@ class _TreePage:
         return [struct.unpack_from(">I", self._page, start)[0] for start in (*self._cells, self._header + 8)]
 
     def read_records(self) -> Iterator[Record | None]:
-        """Yield each cell's record, or None for a damaged cell."""
         # Interior cells have records only in indexes, where they follow the 4-byte child page number.
         for start in self._cells if self._kind != _TABLE_INTERIOR else ():
             try:

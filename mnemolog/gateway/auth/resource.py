@@ -56,7 +56,6 @@ def _format_scope(issuer: Issuer) -> str:
 
 
 def _build_url(request: Request, path: str) -> str:
-    """Return the external URL of a path on this server, with the request's query."""
     base = request.base_url
     query = request.scope["query_string"].decode("latin-1")
     # `X-Forwarded-Proto` is safe to trust here, because it only affects the sender's own response.

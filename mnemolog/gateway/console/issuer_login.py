@@ -82,7 +82,6 @@ class IssuerLogin:
     """Starts and finishes sign-ins at a gateway's issuer."""
 
     def __init__(self, gateway: Gateway) -> None:
-        """Sign with a key that is derived from the gateway's token key."""
         self._gateway = gateway
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console sign-in", "sha256")
         self._spent = SpentIds()

@@ -125,7 +125,6 @@ def _find_connection(context: ToolContext[Any, Request]) -> Connection:
 
 
 async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Response:
-    """Pass a request to the MCP library, and return its response: JSON, or an empty body for a notification."""
     from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
     # Create a session manager per request, because the library's own app needs lifespan events, which mounted apps
@@ -153,7 +152,6 @@ async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Re
 
 
 def _replay_body(content: bytes) -> Receive:
-    """Return an ASGI `receive` that delivers this body once."""
     unsent_bodies = [content]
 
     async def receive() -> Message:

@@ -104,5 +104,5 @@ def _list_parts(content: types.Content | None) -> list[types.Part]:
 
 
 def _is_error(event: Event) -> bool:
-    """Return whether an event is an error. A truncated answer is not, although it has an error code."""
+    """Return whether an event is an error. Truncated answers don't count, even though they have an error code."""
     return bool(event.error_code) and event.error_code != types.FinishReason.MAX_TOKENS

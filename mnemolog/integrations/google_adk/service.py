@@ -238,7 +238,6 @@ def _shared_to_entry(item: ContextItem, timezone: str | None) -> MemoryEntry:
 
 
 def _to_memory_entry(entry: Entry, timezone: str | None) -> MemoryEntry:
-    """Convert a memory for ADK, preserving any id that the caller chose."""
     # Other writers may have stored any type of metadata, so keep only the strings.
     texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}
     return MemoryEntry(

@@ -87,7 +87,6 @@ def hide_gone(
 
 
 def _find_rebuilt_copies(messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], originals: set[int]) -> set[int]:
-    """Find copies of the given messages that middleware has rebuilt without their ids."""
     chat_ids = {message.id for message in chat}
     rebuilt = {place for place, message in enumerate(messages) if message.id not in chat_ids}
     if not rebuilt:
@@ -125,5 +124,5 @@ def _describe(message: BaseMessage) -> dict[str, Any]:
 
 
 def _get_step_key(step: BaseMessage) -> str | None:
-    """Return a key that is preserved when middleware rebuilds a step. There is only one reply, so its key is None."""
+    """Return a key that survives middleware rebuilding a message: the tool call id, or None for the model's reply."""
     return step.tool_call_id if isinstance(step, ToolMessage) else None

@@ -45,7 +45,7 @@ class ModelCalls(BaseCallbackHandler):
     run_inline = True
 
     def __init__(self, prompt: Prompt, store: Callable[[list[BaseMessage]], Coroutine[Any, Any, None]]) -> None:
-        """`store` runs before the agent's model answers, so that a concurrent erasure finds the question."""
+        """`store` saves the question before the model answers, so that a concurrent erasure can find it."""
         self._prompt = prompt
         self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
@@ -118,7 +118,6 @@ class ModelCalls(BaseCallbackHandler):
         )
 
     def _record_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
-        """Record a request, and return whether it is the agent's own."""
         self._requests[details["run_id"]] = messages
         is_agents = self._record_caller(details)
         if is_agents or not can_see_caller():

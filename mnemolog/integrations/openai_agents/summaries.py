@@ -106,7 +106,6 @@ def _identify(item: Item) -> str:
 
 
 def _strip_context(item: Item) -> Item:
-    """Return a question without its recalled context, and any other item unchanged."""
 
     def strip(value: Any) -> Any:
         if isinstance(value, list):

@@ -123,7 +123,6 @@ def _fit_secret_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> M
 
 
 def _fit_secret_token_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> Matrix:
-    """Fit a probe that distinguishes the tokens of a secret sentence from all other tokens."""
     parts, part_labels = [], []
     for message, secret in zip(messages, secrets, strict=True):
         ids, words, vectors = cast("Tokens", message.tokens)

@@ -84,7 +84,6 @@ class HitReader:
         return shown
 
     async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
-        """Replace pending messages, and steps abandoned by an edit, with None."""
         index = self._index
         doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_batch(row)]
         pending_ids = set[str]().union(*await gather(read_pending([row], index.read_after) for row in doubtful))

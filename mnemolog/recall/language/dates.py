@@ -198,7 +198,6 @@ def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -
 
 
 def _find_unit(day: date, unit: int, back: int) -> Days:
-    """Return the calendar period (such as a week or month) that is `back` units before `day`."""
     if unit == _DAY:
         return _span(day - timedelta(back), 1)
     if unit == _YEAR:

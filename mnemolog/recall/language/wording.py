@@ -221,7 +221,6 @@ def is_pleasantry(text: str) -> bool:
 
 
 def _shorten_stretched(word: str) -> str:
-    """Return "hey" for "heyyy", and "haha" for any laughter."""
     if _LAUGHTER.fullmatch(word):
         return "haha"
     if not _STRETCHED.search(word):

@@ -57,7 +57,6 @@ class PastSearch:
         return await ranking.rank(query)
 
     def _match_words(self) -> WordMatches:
-        """Match the query's words, with the replayed texts appended after the unchanged ones."""
         today = self._today
         query = self._question.text
         where = self._question.where

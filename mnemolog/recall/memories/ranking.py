@@ -78,7 +78,7 @@ class MemoryRanking:
         match_words: Callable[[], Awaitable[WordMatches]],
         read_hits: Callable[[Sequence[Candidate]], Awaitable[list[RankedMemory]]],
     ) -> None:
-        """`nearest` is `Vectors.search` in a scope. `read_hits` drops the candidates that may not be shown."""
+        """`nearest` runs a vector search in the owner's scope. `read_hits` loads candidates, dropping hidden ones."""
         self._question = question
         self._nearest = nearest
         self._match_words = match_words
@@ -220,7 +220,6 @@ class MemoryRanking:
     async def _find_by_meaning(
         self, query: Encoding, count: int, among: Mask | None, by_words: Sequence[TextVersion]
     ) -> _Meaning:
-        """Find the nearest memories, and compute cosines for those found only by keywords."""
         weighted = WeightedQuery(query.vector) if self._question.threshold else weigh_query(query, self._words.texts)
         nearest, is_exhausted = await self._find_near(weighted.vector, _MEANING_CANDIDATES * count, among)
 

@@ -56,7 +56,6 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
 
 
 def _split_parts(text: str) -> list[str]:
-    """Split a text into code blocks, headings, top-level list items and paragraphs."""
     parts = []
     for prose, code in zip(_CODE.split(text), [*_CODE.findall(text), ""], strict=True):
         parts += [*_PART_START.split(prose), code]

@@ -79,7 +79,6 @@ class Packer:
                 self._add_if_new(unit, room, uncut=uncut)
 
     def _add_if_new(self, unit: Unit, room: int, *, uncut: bool) -> None:
-        """Add a unit or a passage from it, unless it does not fit or is already known."""
         # Repeated exchanges are kept if they follow their lead-in (see `units`), so give them a separate key.
         first = unit[0]
         copy_id = first.id if self._lead_ins.get(first.id) in self.taken else None
@@ -123,7 +122,6 @@ class Packer:
         return tokens if unit[0].whole else min(tokens, self._longest)
 
     def _is_known(self, line: ContextLine) -> bool:
-        """Return whether the model already has every part of a line's passage."""
         known_text = self._known_texts.get(line.id)
         return known_text is not None and all(part.strip() in known_text for part in line.text.split("…"))
 

@@ -116,7 +116,6 @@ def _pack_statements(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_leftovers(packer: Packer, offer: Offer) -> None:
-    """Fill the remaining room with units that did not fit their section's share."""
     if offer.statements:  # Retry the matches only if space was held back for statements.
         packer.fill(offer.matches, offer.room)
     packer.fill(offer.memories, offer.room)

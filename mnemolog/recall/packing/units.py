@@ -36,7 +36,6 @@ def join_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
 
 
 def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
-    """Sort messages in chat order, and start a new unit at each one that is not a short reply."""
     numbers: dict[str | None, int] = {line.id: line.number for line in messages}
 
     def order_in_chat(line: ContextLine) -> tuple[str, int, bool, int]:

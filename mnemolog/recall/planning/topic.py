@@ -112,7 +112,6 @@ def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTa
 
 
 def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> Topic:
-    """Return the periods mentioned in a question, and whether they select messages or only boost them."""
     words = split_words(text)
     languages = detect_languages(words)
     now = question.now or _EPOCH
@@ -145,7 +144,7 @@ def _read_wording(words: Words, rest: Words, languages: Sequence[Language]) -> _
 
 
 def _looks_back(wording: _Wording, mentions: TimeMentions) -> bool:
-    """Return whether a query is about the past. "Today" and "Friday" also need a word such as "did"."""
+    """Return whether a query is about the past. Ambiguous times like "today" need a past-tense word such as "did"."""
     return mentions.is_past or not wording.words or load_vocabulary(wording.language).past.occur_in(wording.words)
 
 

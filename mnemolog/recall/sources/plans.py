@@ -86,7 +86,6 @@ def find_plan(text: str, said: date, days: Collection[date], *, by_assistant: bo
 
 
 def _is_farewell(sentence: str, rest: str) -> bool:
-    """Return whether a sentence is just a farewell, such as "Talk to you tomorrow"."""
     words = split_words(rest)
     is_greeting = any(load_vocabulary(language).addresses.occur_in(words) for language in detect_languages(words))
     return is_small_talk(sentence) or (is_greeting and is_small_talk(rest))
@@ -102,7 +101,6 @@ async def add_plans(history: History, among: Mask, plan: Plan, hits: list[Ranked
 
 
 def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow], plan: Plan) -> list[RankedMessage]:
-    """Return the candidates that contain plans for the requested days, ranked above the other hits."""
     question, days = plan.question, plan.topic.plan_days
     zone = _get_zone(question)
     score = max((hit.score for hit in hits), default=0.0) + WEIGHTS.plan

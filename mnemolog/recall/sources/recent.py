@@ -106,7 +106,6 @@ def _shorten(row: MessageRow) -> MessageRow:
 
 
 def _keep_question(row: MessageRow) -> MessageRow:
-    """Shorten a long assistant message to its final question."""
     if len(row["content"]) <= _BEGINNING_CHARACTERS + _END_CHARACTERS:
         return row
     return {**row, "content": add_last_question("", row["content"]).strip()}

@@ -175,7 +175,6 @@ class StatementRanking:
         return groups
 
     def _rank(self) -> list[int]:
-        """Return the statement numbers, best first, keeping only the newest of any duplicates."""
         numbers = np.flatnonzero(self._is_left)
         numbers = numbers[choose_among_copies(self._table.text_number[self._places[numbers]], numbers)]
         return list(numbers[select_top(self._scores[numbers], len(numbers))].tolist())

@@ -43,7 +43,6 @@ async def count_plan(
 
 
 async def _is_swept(store: Store, tenant: str, memory: Row, as_of: int) -> bool:
-    """Return whether the tenant's policy would erase a memory before the timers run."""
     due = StoreRetentionIndex(store)
     policy = await due.policy(tenant)
     cutoff = cutoff_of(policy, "memories", as_of) if policy else None

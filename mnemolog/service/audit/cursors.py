@@ -33,7 +33,7 @@ class Place(NamedTuple):
     def __str__(self) -> str:
         """Format the position for a cursor. The mark's offsets are stored as relative distances to keep it short."""
         mark = self.mark
-        # Never go past the mark, because a restored log may reuse later offsets for the tenant's new facts.
+        # Cap the offset at the tenant's last record, because a restored log may reuse later offsets for new facts.
         offset = self.offset if mark is None else min(self.offset, mark.end)
         text = f"{offset}-{self.delivered}" if self.delivered else str(offset)
         if mark is None or not mark.digest:

@@ -83,7 +83,8 @@ class ErasureRecords:
             for row in await self._people.views.list_holds_and_erasures(tenant, person_row["user"]):
                 if row.id == erasure_id:
                     return _describe_open(row, reason=await self._people.explain_delay(row))
-            return await self.read_progress(tenant, erasure_id)  # It was closed between the two reads.
+            # Retry, since the erasure finished between the two reads.
+            return await self.read_progress(tenant, erasure_id)
         if owner_row is not None:
             return ErasureProgress(id=erasure_id, kind="owner", time=None, actor=None, things=None, state="taking")
         if closed_row is None:

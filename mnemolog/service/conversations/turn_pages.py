@@ -73,10 +73,9 @@ class TurnPager:
         return page, None
 
     async def _find_newer(self, after: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Collect the following messages until there is more than a page, or none are left."""
         found: dict[_Position, MessageRow] = {}
         size = 0
-        # The message that filled the page. After it, only replies to earlier questions count.
+        # Set to the message that fills the page. After that, we only collect replies to earlier questions.
         last: MessageRow | None = None
 
         start = PageEnd(after.anchor.created, "") if after else None
@@ -96,9 +95,8 @@ class TurnPager:
         return found
 
     async def _find_older(self, before: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Collect the preceding messages until there is more than a page, or none are left."""
         found = await self._find_late_replies(before) if before else {}
-        waiting = [*found]  # A reply only counts once we reach its question, as other messages may lie between.
+        waiting = [*found]  # Replies whose question has not been reached yet, which do not count towards the page size.
         count = size = 0
 
         start = PageEnd(before.anchor.created, _AFTER_ALL_IDS) if before else None
@@ -155,7 +153,7 @@ class TurnPager:
     async def _find_question(self, identifier: str) -> _Question | None:
         if identifier not in self._questions:
             row = await self._queries.message(self._tenant, identifier)
-            # A publisher can reference any id.
+            # Check that the question belongs to this conversation, since publishers can supply any id.
             is_own = row and row["role"] == "USER" and Filter(row["agent"], row["invoker"], row["group"]) == self._chat
             self._questions[identifier] = _Question(_get_place(row), row["number"]) if row and is_own else None
         return self._questions[identifier]

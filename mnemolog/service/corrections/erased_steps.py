@@ -49,7 +49,7 @@ def _select_steps(rows: Sequence[MessageRow]) -> list[MessageRow]:
 
 
 async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) -> list[MessageRow]:
-    """Return a conversation's messages, starting at the oldest question of these steps."""
+    """Return a conversation's messages, starting at the earliest question that these tool steps belong to."""
     oldest = min(steps, key=lambda row: row["number"])
     named = await ports.provenance.read_messages(tenant, {row["question"] for row in steps if "question" in row})
     starts = [row for row in named if make_filter(row) == make_filter(oldest)]
@@ -69,7 +69,7 @@ def _make_commands(rows: Sequence[MessageRow], erased_ids: Container[str]) -> li
 
 
 def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Iterator[NewMessage]:
-    """Yield the notes for a turn. A result that stays needs none, since it is shown even without its call."""
+    """Yield placeholder notes for a turn's erased tool calls. Calls whose result is kept do not need one."""
     counts = Counter[str]()
     for reply, _, result in pair_steps(turn):
         # A note names its call by the reply's id, and by the call's index within that reply.

@@ -43,6 +43,6 @@ async def erase_summaries(
 
 
 async def _find_summaries(ports: Ports, tenant: str, scope: Filter, after: PageEnd | None = None) -> set[str]:
-    await asyncio.sleep(0)  # Short reads never yield to the event loop.
+    await asyncio.sleep(0)  # Let other tasks run, since short reads never yield.
     rows = iterate_rows(ports.queries.messages, tenant, scope, after)
     return {row["id"] async for row in rows if read_metadata(row, COMPACTED)}

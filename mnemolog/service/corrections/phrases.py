@@ -18,15 +18,15 @@ _HYPHEN = re.compile("[\u2010-\u2015\u2212]")
 _INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")
 """The soft hyphen, zero-width characters, direction marks and the byte order mark."""
 _QUOTED_LINE = re.compile(r"(?<=[\r\n])(?:[ \t]*+>)++")
-"""Mail and Markdown put `>` before each line that they quote."""
+"""Matches the `>` that prefixes quoted lines in email and Markdown."""
 _BROKEN_WORD = re.compile(r"(?<=\w)[-\u00ad\u2010-\u2015][ \t]*+[\r\n]\s*+")
 """A hyphen that follows a word at the end of a line, with the line break and the next indentation."""
 _SPACES = re.compile(r"\s+")
 _UNSPACED = f'["\u3001\u3002\u3040-\u30ff{HAN}]'
 _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
-"""French puts spaces inside quotation marks, and Chinese and Japanese break their lines anywhere."""
+"""Matches spaces to ignore: next to quotation marks, as in French, and next to Chinese or Japanese characters."""
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
-"""JSON nested in a JSON string has more than one backslash."""
+"""Matches a JSON escape, including the extra backslashes of nested JSON strings."""
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
 """A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
@@ -79,7 +79,7 @@ class Phrase:
 
     def _is_loosely_in(self, folded: str) -> bool:
         """Return whether a case-folded text contains the phrase, ignoring layout."""
-        # Layout never changes a letter or a digit, so this rules out most texts at a fraction of the cost.
+        # Compare just the letters and digits first, which cheaply rules out most texts.
         if self._ascii_letters not in _keep_ascii_letters(folded):
             return False
         return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
@@ -105,7 +105,8 @@ def _list_readings(text: str) -> set[str]:
         parts = [_QUOTED_LINE.sub("", part) for part in iterate_slices(text, _WITHIN_WORD)]
         variants |= {"".join(_BROKEN_WORD.sub(hyphen, part) for part in parts) for hyphen in ("-", "")}
     readings = map(_fold_layout, variants)
-    return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.
+    # Drop blank results, which would match almost anything.
+    return {reading for reading in readings if reading.strip()}
 
 
 def _fold_layout(text: str) -> str:

@@ -15,7 +15,7 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.ports import Ports
 
 _CLOCK_SKEW = 3_600 * SECOND
-"""An answer and a shared memory get their timestamps from different sequencers."""
+"""The allowance for clock skew between the sequencers that timestamp an answer and a shared memory."""
 
 
 def find_answer_period(selection: Selection) -> range:
@@ -25,7 +25,7 @@ def find_answer_period(selection: Selection) -> range:
     if selection.messages or not all(map(is_shared, selection.memories)):
         return period
 
-    # An answer cannot have been given a write that came later, so earlier answers need not be read.
+    # Skip answers from before the earliest undone write, since they cannot have used it.
     times = [fact.time for facts in selection.facts.values() for fact in facts if selection.covers(fact)]
     return range(max(period.start, min(times, default=0) - _CLOCK_SKEW), period.stop)
 
@@ -51,7 +51,8 @@ async def check_reach(ports: Ports, tenant: str, selection: Selection, period: r
                 times[row["id"]] = row["created"]
                 if (count := count + 1) > UNDO_LIMIT:
                     break
-        if len(times) > UNDO_LIMIT:  # The next memories can only move the split to an earlier time.
+        # Narrow the search, since the remaining memories can only move the split point earlier.
+        if len(times) > UNDO_LIMIT:
             period = range(period.start, sorted(times.values())[UNDO_LIMIT])
 
     if len(times) > UNDO_LIMIT:

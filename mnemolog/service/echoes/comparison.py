@@ -132,7 +132,7 @@ class ParsedText:
         if not self.chunks:
             return
 
-        # Comparing every claim with every chunk is quadratic, so a long text has a budget shared by all calls.
+        # Limit exhaustive comparisons of a long text across all calls, to avoid quadratic time.
         if len(self.chunks) > 1:
             self._compared_words += sum(len(claim.words) for claim in claims)
         compare = self._compare_with_all if self._compared_words <= _THOROUGH_WORDS else self._compare_with_chosen
@@ -215,7 +215,7 @@ async def read_claims(text: str, *, by_assistant: bool = False, current_text: st
     for chunk in chunks:
         claims += await process_text(len(chunk), partial(_read_chunk, chunk, current, by_assistant=by_assistant))
 
-    if by_assistant:  # An assistant's claims are sized by the whole message.
+    if by_assistant:  # Scale each claim's size to the length of the whole message.
         return [claim._replace(size=claim.size * len(chunks)) for claim in claims]
     return claims
 

@@ -219,14 +219,14 @@ class EchoFinder:
                 async for match in text.find_matches(claims, margins, self._word_counts):
                     answer.add_match(match, is_echo=match.is_echo(reversible=self._reversible))
         answer.claims |= reading.copied
-        if text and reading.given_ids:  # Cache it, because the message may have been given other echoes too.
+        if text and reading.given_ids:  # Cache the parsed text, since it may be compared with other echoes later.
             self._texts[answer.row["id"]] = text
 
     async def _compare_question(self, answer: Answer, reading: Reading) -> None:
         """Mark a user's own message as a possible echo if its text, title or metadata repeats a claim."""
         claims = frozenset().union(*reading.claims.values())
         text = await MessageText.read(answer.row, "")
-        # Any match in the title or metadata counts. A match in the text must do more than ask about the claim.
+        # Accept any match in the title or metadata, but ignore text that merely asks about the claim.
         async for match in replace(text, words=ParsedText()).find_matches(claims, DISTANT, self._word_counts):
             answer.add_match(match, is_echo=False)
         async for match in replace(text, values=ParsedText()).find_matches(claims, DISTANT, self._word_counts):

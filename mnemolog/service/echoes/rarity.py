@@ -23,7 +23,7 @@ _UNLISTED_RARITY = 5.75
 _MAX_LISTED_RARITY = 5.0
 """Rarer words are treated as unlisted. This helps to detect one-word echoes, such as "poker", in long answers."""
 _MAX_READ_RARITY = 5.5
-"""Lists are read beyond that limit, because the frequencies of a word's forms are added together."""
+"""How far to read each word list. Rare forms are included because the frequencies of a word's forms are summed."""
 _MAX_RARITY = 10.0
 _LETTER_RARITY = 3.0
 _YEAR_RARITY = 3.5
@@ -102,17 +102,17 @@ def measure_general_rarity(word: str, language: str) -> float:
     if any(map(str.isdigit, word)):
         return min(_MAX_RARITY, 2.5 + len(word))
 
-    if not is_unspaced(word):  # English words turn up in every language.
+    if not is_unspaced(word):  # Also check the English list, since English words appear in every language.
         rarity = min(_load_rarities(code).get(word, _UNLISTED_RARITY) for code in (language, "en"))
         return min(rarity, _LETTER_RARITY) if len(word) == 1 else rarity
     if _UNLISTED_ALPHABET.match(word):
         return _LETTER_RARITY
 
-    if language not in {"ja", "ko"}:  # Chinese is also quoted in other languages.
+    if language not in {"ja", "ko"}:  # Assume Chinese unless the text is Japanese or Korean.
         language = "zh"
         word = word.translate(_load_simplified_characters())
     rarities = _load_rarities(language)
-    # Two common characters can also be adjacent by chance, at a word boundary.
+    # Cap the rarity at that of the characters being adjacent by chance, as at a word boundary.
     by_chance = sum(rarities.get(character, _UNLISTED_RARITY) for character in word) - len(word) + 1
     return min(rarities.get(word, _UNLISTED_RARITY), by_chance)
 

@@ -72,7 +72,7 @@ class _Orphan(NamedTuple):
 class _Start(NamedTuple):
     """The point in a conversation after which claims may be repeated.
 
-    If `has_said` is false, the claims came from an answer that is gone, and not from `row`.
+    `has_said` is false if the claims came from an erased answer rather than from `row`.
     """
 
     row: MessageRow
@@ -106,7 +106,7 @@ class _History:
 
     def list_seen(self, row: MessageRow) -> dict[Margins, AbstractSet[Claim]]:
         """Return the claims that precede a message, by margin. A regenerated answer belongs to its question's turn."""
-        # A question from before this pass gets the turn -1, which leaves only the distant claims.
+        # Use turn -1 for a question that precedes this scan, so that only distant claims apply.
         turn = self._turns_by_question.get(row["question"], -1) if "question" in row else self.turn
         near = set[Claim]().union(*(self.by_turn.get(earlier, ()) for earlier in range(turn - NEAR_TURNS, turn)))
         return {OWN_TURN: self.by_turn.get(turn, set()), NEAR: near, DISTANT: self.distant}
@@ -177,7 +177,7 @@ class Readers:
         """Return the question that a message references, or else the user's last message before it."""
         if message["id"] not in self._questions:
             named = await self._ports.provenance.read_messages(self._tenant, filter(None, [message.get("question")]))
-            # A publisher can put any id into `question`, so check it.
+            # Validate `question`, since publishers can supply any id.
             named = [row for row in named if row["role"] == "USER" and make_filter(row) == make_filter(message)]
             question = named[0] if named else await self._ports.provenance.find_question(self._tenant, message)
             self._questions[message["id"]] = question
@@ -191,14 +191,14 @@ class Readers:
         """Return, by conversation, the messages after which a prompt's history may have contained a claim."""
         starts: dict[Filter, list[_Start]] = defaultdict(list)
 
-        # An answer that was replaced by a regeneration is gone, but it may have been an echo.
+        # A regenerated answer's predecessor was erased, but may have been an echo, so search from its question.
         for reading in given:
             claims = reading.claims[NEAR]
             if reading.row.get("regenerated") and claims and (question := await self.read_question(reading.row)):
                 starts[make_filter(reading.row)].append(_Start(question, claims, has_said=False))
 
         for source in sources:
-            if "role" not in source.row:  # Memories are not part of a chat's history.
+            if "role" not in source.row:  # Skip memories, which are not in the chat history.
                 continue
             message = cast("MessageRow", source.row)
             claims = source.claims[MESSAGE_VERSION]
@@ -207,13 +207,13 @@ class Readers:
         return starts
 
     async def _list_given(self, sources: Collection[Source], period: range) -> list[Reading]:
-        """Find the messages whose prompts contained a source, each with the claims of the versions that it saw."""
+        """Find the messages whose prompts contained a source, along with the claims that each one saw."""
         rows: dict[str, MessageRow] = {}
         claims: dict[str, set[Claim]] = defaultdict(set)
         given_ids: dict[str, set[str]] = defaultdict(set)
         copied: dict[str, set[Claim]] = defaultdict(set)
         for source in sources:
-            await asyncio.sleep(0)  # Cached reads never yield to the event loop.
+            await asyncio.sleep(0)  # Let other tasks run, since cached reads never yield.
             row_filter = Filter(invoker=self._reader, given=source.row["id"])
             async for row, versions in iterate_given(self._ports, self._tenant, row_filter, source.claims, period):
                 rows[row["id"]] = row
@@ -242,7 +242,7 @@ class Readers:
 
     async def _add_steps(self, readings: Sequence[Reading]) -> AsyncIterator[Reading]:
         """Yield the readings, followed by the other messages in their turns, which had the same context."""
-        # Each of these readings has its claims under a single margin.
+        # Each reading has only one set of claims at this point.
         compared = {reading.row["id"]: next(iter(reading.claims.values())) for reading in readings}
         any_message: dict[_TurnKey, MessageRow] = {}
         turn_claims: dict[_TurnKey, AbstractSet[Claim]] = {}
@@ -311,12 +311,12 @@ class Readers:
             if row["role"] == "USER":
                 question = row
             elif question and row.get("question", question["id"]) == question["id"]:
-                self._questions[row["id"]] = question  # This saves a query for each answer.
+                self._questions[row["id"]] = question  # Cache the question to save a query per answer.
             yield Reading(row, history.list_seen(row))
 
             for start in starts_by_id.pop(row["id"], ()):
                 self._follow_claims(conversation, history, start._replace(row=row))
-            # The caller has now compared the message. If it is an echo, it passes on the claims that it repeats.
+            # If the caller found this message to be an echo, track the claims that it repeats in later messages.
             self._follow_claims(conversation, history, _Start(row, self._get_repeated(row["id"])))
 
     def _follow_claims(self, conversation: Filter, history: _History, start: _Start) -> None:
@@ -336,7 +336,7 @@ class Readers:
         """Pair each answer whose prompt contained erased text with the claims that this text may have repeated."""
         orphans = await self._find_orphans(user, since=min(source.row["created"] for source in sources))
 
-        # The later the erased text was written, the more sources it may have repeated.
+        # Go through the erased texts from oldest to newest, accumulating the sources that each may have repeated.
         newest_first = sorted(sources, key=lambda source: -source.row["created"])
         claims: frozenset[Claim] = frozenset()
         readings = []

@@ -144,7 +144,7 @@ def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = Fals
         if sentence in current.sentences:
             continue
 
-        is_whole = len(sentence) + 1 >= length  # Some full stops are not part of their sentence.
+        is_whole = len(sentence) + 1 >= length  # Allow for a final full stop, which splitting may have removed.
         claim = Claim(
             sentence,
             len(sentence) >= (_QUOTABLE_TEXT if is_whole else _QUOTABLE_SENTENCE),
@@ -254,7 +254,8 @@ class ParsedAnswer:
                     yield match._replace(margin=margin, lacks_list=lacks_list)
 
             if not margin and (figures := self._find_own_figures(claim)):
-                yield Match(_POSSIBLE_SCORE, claim, figures)  # A number can be part of a word, as in "25mg".
+                # Also report shared numbers, which may be inside a word such as "25mg".
+                yield Match(_POSSIBLE_SCORE, claim, figures)
 
     def has_rarest_word(self, claim: Claim) -> bool:
         """Return whether the text contains a claim's rarest word. If not, it may only be asking about the claim."""
@@ -330,7 +331,7 @@ class ParsedAnswer:
         if score + _NEIGHBOURS_SCORE >= _POSSIBLE_SCORE and self._has_neighbours(place, claim, words):
             score += _NEIGHBOURS_SCORE
 
-        # A shared sign-off can only indicate a possible echo.
+        # Discount a shared sign-off, so that on its own it is at most a possible echo.
         formula = words & claim.closing_words
         if len(formula) >= _FORMULA_WORDS and score >= _POSSIBLE_SCORE and place >= self._closing_start:
             score = max(_POSSIBLE_SCORE, score - math.fsum(weights[word] for word in formula))
@@ -407,7 +408,7 @@ class ParsedAnswer:
         if share >= _CONFIRMED_SHARE:
             confirms = is_asked or has_several
         else:
-            # Without the rarest word, an answer only mentions the subject: "I cannot tell you the refund account."
+            # Require the claim's rarest word, or "I cannot tell you the refund account" would count as confirming it.
             has_rarest = self._find_top_rarity(words) == self._find_top_rarity(predicate)
             confirms = is_asked and is_answered and has_rarest
 

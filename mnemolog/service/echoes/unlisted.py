@@ -82,7 +82,7 @@ class LanguageFit:
         self._prior = _ENGLISH_ODDS if language == "en" else 0
         self._odds: dict[str, float] = {}
         for word in dict.fromkeys(find_words(normalize_text(text[:_SAMPLED_CHARACTERS]))):
-            if is_unspaced(word):  # An unspaced run contains several words.
+            if is_unspaced(word):  # Weight unspaced text by length, since it contains several words.
                 self._odds[word] = len(word) if has_listed_script(word) else -len(word)
             elif not any(map(str.isdigit, word)):
                 content_word = next(iter(find_content_words(word)), None)

@@ -66,11 +66,12 @@ class ErasureAttempts:
         records = await self._find_stored(erasure)
         await self._finder.measure_named(ctx.tenant, records)
         counts = Counter(records.count())
-        # `|` keeps the higher count, since an earlier attempt may have hidden a part of the data.
+        # Keep the higher of the two counts, since an earlier attempt may have hidden some of the data.
         counts |= Counter[Any](extent.counts if extent else {})
         held_records = await self._hider.hide(ctx, records)
 
-        # 2. Hide what has arrived from the backlog. The count comes first: if it is 0, the views then show everything.
+        # 2. Hide the data that has arrived from the inbox. Count the waiting records first, so that a count of 0 means
+        # nothing was missed.
         unforwarded = await self._backlogs.count_waiting(erasure)
         if not await self._backlogs.wait_for_views(ctx, erasure):
             return Progress(Status.WAITING_FOR_VIEWS, counts - Counter(held_records.count()), held_records)

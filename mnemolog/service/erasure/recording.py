@@ -58,7 +58,7 @@ class ErasureRecorder:
         if records is not None:
             await self._finder.measure_named(ctx.tenant, records)
             extent_fields: dict[str, Any] = {"counts": records.count()}
-            if backlog is None:  # A backlog may bring data to any slot.
+            if backlog is None:  # Only list the slots if there is no inbox backlog, which could add data to any slot.
                 extent_fields["slots"] = sorted(records.find_slots(ctx.tenant))
             extent = Extent(**dump_given(extent) | extent_fields)
             things = limit_things(records.list_things(ctx.tenant))
@@ -69,7 +69,7 @@ class ErasureRecorder:
         (result,) = await self._bus.send_envelopes(ctx.lift_restriction() if user == NOBODY else ctx, [envelope])
 
         if extent.request and (earlier_request := await self._finder.find_request(ctx.tenant, extent.request)):
-            return earlier_request  # a concurrent retry may have won
+            return earlier_request  # Return the recorded erasure, which a concurrent retry may have written.
         if isinstance(result, Rejected):
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent

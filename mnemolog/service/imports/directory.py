@@ -98,7 +98,6 @@ class Directory:
                 self.sessions.file(identifier, [identifier])
 
     async def _read_memories(self) -> bool:
-        """Index the new memories, and return whether there were any."""
         has_new = False
         for kind in ("memories", "retired"):
             async for row in self._finder.scan_new(self._name_index(kind), self._bookmarks):

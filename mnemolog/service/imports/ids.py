@@ -65,7 +65,7 @@ class OwnerIds:
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
 
-        # An unused id has a hash of the owner instead of a timestamp, so that every import generates the same one.
+        # Placeholder ids use a hash of the owner as their timestamp, so that every import generates the same ones.
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
         self._unused_milliseconds = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
 

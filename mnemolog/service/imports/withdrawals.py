@@ -17,7 +17,7 @@ from mnemolog.service.ports import Ports
 from mnemolog.service.turns.pairs import read_answers
 
 _ARRIVAL_MICROSECONDS = 2
-"""The facts of one command are a microsecond apart. An imported message has up to three of them."""
+"""The maximum time between an imported message's facts. There are up to three, a microsecond apart."""
 
 
 class WithdrawalFinder:

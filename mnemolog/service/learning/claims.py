@@ -57,7 +57,7 @@ class ClaimChecker:
         elif may_be_wish or claim.kind == "retraction":
             if await self._is_confirmed(sentence.text, extract_speech(row)):
                 return ExtractedSentence(sentence.text, [claim.number], kind=claim.kind)
-            return sentence  # It may have been pasted, so rely on the word-based checks.
+            return sentence  # The text may have been pasted rather than typed, so ignore the model's claim.
 
         # The word-based checks dropped the sentence or cited other lines, but a trusted model can override them.
         is_disputed = sentence.dropped or claim.number not in sentence.cites

@@ -51,8 +51,8 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
     outdated_before: list[Source] = []
     merged: list[Source] = []  # the sentences that say less than what they repeat
     for position, sentence in enumerate(sentences):
-        # Skip merged sentences, which are retired immediately, because changing one need not outdate the fuller text.
-        # If two sentences contradict a memory, link only the first, because they may not contradict each other.
+        # Don't link to sentences that were merged into a more detailed text, since contradicting one need not outdate
+        # that text. If two sentences contradict the same memory, link only the first, since they may be compatible.
         free = [
             match
             for match in matches[sentence.text]

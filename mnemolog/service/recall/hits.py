@@ -89,12 +89,11 @@ def _merge_memories(searches: Sequence[QueryHits], request: ContextRequest) -> l
 
 def _merge_messages(searches: Sequence[QueryHits], previous: Sequence[RankedMessage]) -> list[RankedMessage]:
     """Return the end of the previous conversation, and then the messages of all searches, best first."""
-    # The first search is for the turn itself, or for the original request if the turn is small talk such as "yes
-    # please".
+    # Keep all hits of the main search, but only selected hits of the searches for earlier turns.
     hits = [choose_inherited(search.messages) if number else search.messages for number, search in enumerate(searches)]
     messages = _merge_hits(hits, [search.gain for search in searches])
 
-    # Choose the answers to show in full across all agents, even if another search scored them higher.
+    # Pick the best answers to show in full, across all agents and searches.
     answers = sorted((hit for search in searches for hit in search.messages if hit.whole), key=lambda hit: -hit.score)
     first = {get_hit_id(hit): hit for hit in (*previous, *answers[: WEIGHTS.whole_answers])}
     others = [hit for hit in messages if get_hit_id(hit) not in first]

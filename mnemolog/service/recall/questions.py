@@ -67,7 +67,7 @@ async def list_questions(
     queries: StoreQueries, scope: Scope, request: ContextRequest, question: MessageQuestion, now: int
 ) -> list[MessageQuestion]:
     """Return the searches to run for a turn. The first is the main one, and the others each add a few hits."""
-    if request.sparing:  # The model still has the contexts of its earlier turns.
+    if request.sparing:  # Search less, since the model still has the earlier turns' contexts.
         return await _list_sparing(queries, scope, request, question)
 
     statements = _count_statements(request)
@@ -127,8 +127,9 @@ def _ask_about(question: MessageQuestion, turns: Sequence[str]) -> MessageQuesti
     return replace(
         question,
         text=text,
-        with_shared=question.with_shared and len(turns) == 1,  # Too costly for a whole thread.
-        whole=question.whole if text == question.text else "never",  # Earlier turns were already answered.
+        # Searching shared memories is too slow for several turns.
+        with_shared=question.with_shared and len(turns) == 1,
+        whole=question.whole if text == question.text else "never",  # Only the current turn needs full answers.
     )
 
 

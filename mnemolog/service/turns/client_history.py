@@ -75,7 +75,7 @@ class ClientHistory:
         history = cls(ports, ctx, chat, messages)
         await history.read_rows()
         ports.record_usage(history._ctx, "list", len(history.rows), agent=chat.agent, invoker=chat.invoker)
-        await asyncio.to_thread(history._match)  # A history may have many megabytes.
+        await asyncio.to_thread(history._match)  # Use a thread, since the history can be many megabytes.
         return history
 
     async def sync(self, *, is_whole: bool, store: bool) -> list[HeldState]:
@@ -157,11 +157,11 @@ class ClientHistory:
             await self._abandon_after_fork(self.matches)
             if returned:
                 await self.reinstate(returned)
-                # The branch may go further than the history.
+                # Check for a fork again, since the reinstated branch may extend beyond the client's history.
                 await self._abandon_after_fork([row and {**row, "withdrawn": False} for row in self.matches])
 
     async def _store_unknown(self) -> None:
-        """Store the unknown messages in order, except the program's instructions."""
+        """Store the new messages in order, except the program's instructions."""
         question = None
         for place, message in enumerate(self._messages):
             if self.states[place] == "unknown" and _is_worth_storing(message):
@@ -181,7 +181,7 @@ class ClientHistory:
         if not wanted:
             return
 
-        # Markers alone must not bring back a person who was erased.
+        # Only store markers if the user still has other data, to avoid recreating an erased user.
         if any(self.matches) or (any(message.was_stored for message in self._messages) and await self._has_memory()):
             await self._markers.store_missing(wanted)
 
@@ -197,11 +197,11 @@ class ClientHistory:
                 continue
             ids = self._list_expirable_ids(place)
             expirable_ids.update(ids)
-            # A made-up id belongs to no message and has never expired, so it counts as erased.
+            # If the message has no id, use a dummy id, which is treated as erased rather than expired.
             for identifier in ids or [row["id"] if row else make_id(0, 0, b"", place)]:
                 texts[identifier] = f"{texts[identifier]}\n{message.text}" if identifier in texts else message.text
 
-        # Usually they have all expired, and asking the sequencer costs far less than comparing their texts.
+        # Check for expiry first, which is the usual case and much cheaper than comparing texts.
         await self._markers.have_expired(expirable_ids)
         return {identifier: text for identifier, text in texts.items() if identifier not in self._markers.expired_ids}
 
@@ -294,19 +294,19 @@ class ClientHistory:
         """If the history has forked, abandon the stored messages after the last shared one."""
         if (fork := find_fork(self._messages, matches, self.rows)) is None:
             return
-        # A regenerated answer is stored after later turns, so these are read from its question on.
+        # Read from the question, since a regenerated answer is stored after later turns.
         start = await pairs.read_question(self._ports, self._ctx.tenant, fork) if "question" in fork else None
         rows = [start or fork, *await pairs.read_later(self._ports, self._ctx.tenant, start or fork)]
-        # Messages that a concurrent call stored after the comparison are not part of the old branch.
+        # Ignore messages that a concurrent call stored after the comparison.
         newest = max(row["number"] for row in self.rows)
         left = list_left_behind([row for row in rows if row["number"] <= newest], fork, matches)
         await abandon(self._ports, self._ctx, left)
 
     async def _store(self, place: int, question: MessageRow | None) -> None:
-        """Store a message under a key derived from its ref.
+        """Store a message with an idempotency key derived from its ref.
 
-        The key stops concurrent duplicates, and outlives the markers by a day. A reply that echoes an undone or erased
-        text is withdrawn.
+        The key prevents concurrent duplicates, and lasts a day longer than the sync markers. A reply that repeats
+        undone or erased text is withdrawn.
         """
         message = self._messages[place]
         new = message.model_copy(update={"metadata": {**(message.metadata or {}), REF: message.ref}})
@@ -317,7 +317,7 @@ class ClientHistory:
         except ServiceError as error:
             if error.reason is not Reason.KEY_REUSED:
                 raise
-            rows = await self._markers.look_up([place])  # A concurrent call has stored it with other fields.
+            rows = await self._markers.look_up([place])  # A concurrent call stored this message first, so use its copy.
 
         self.matches[place] = row = next(iter(rows), None)
         self.states[place] = "stored" if row else "gone"
@@ -344,9 +344,9 @@ class ClientHistory:
 
 
 async def discard_refs(ports: Ports, ctx: Context, chat: Filter, refs: Sequence[str]) -> None:
-    """Abandon the messages with these refs.
+    """Withdraw the messages with these refs.
 
-    This is needed because losing its first turn leaves no fork in a history.
+    This handles a history that has dropped its first turn, which cannot be detected as a fork.
     """
     found = await HistoryMarkers(ports, ctx, chat, refs).find_rows(refs)
     rows = [row for rows in found for row in rows if row["group"] == chat.group and not row.get("withdrawn")]
@@ -371,7 +371,7 @@ def tolerate_spent_branches() -> Iterator[None]:
 def _find_near_undo(rows: Sequence[MessageRow]) -> set[str]:
     """Return the ids of the messages next to an undone question, with no live question in between.
 
-    An undo skips abandoned messages, but covers a continuous period, so only these messages can fall within it.
+    Undos skip abandoned messages, so this identifies those that may have fallen within an undo's period.
     """
     runs: list[list[MessageRow]] = [[]]
     for row in sorted(rows, key=lambda row: row["number"]):

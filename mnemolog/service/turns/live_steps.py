@@ -24,7 +24,7 @@ async def drop_live_steps(
     Call this after a write. `changes` is the number of earlier facts in the conversation that did not add a message.
     """
     known_ids = _live_ids.get((question_id, changes), frozenset())
-    # Ids begin with a timestamp, so these were stored after the question.
+    # Select ids newer than the question's, which works because ids start with a timestamp.
     new_ids = [identifier for identifier in texts.keys() - known_ids if identifier > question_id]
     rows = await ports.provenance.read_messages(tenant, new_ids)
     known_ids |= {row["id"] for row in rows if row.get("question") == question_id and not row.get("withdrawn")}

@@ -35,7 +35,7 @@ def list_lines(
 
     lines = []
     for entry in entries:
-        # Labels are on the user's side, because a model would imitate them in its own messages.
+        # Put labels in user messages, because the model would imitate them if they were in its own.
         if choice.has_gap and choice.opening and choice.end and entry is choice.end[0]:
             lines.append(Line("user", GAP, entry.turn))
         if label := label_of.get(entry):

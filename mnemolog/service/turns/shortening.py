@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
-"""`estimate_tokens` counts at least one token per this many characters."""
+"""The most characters that `estimate_tokens` can count as one token."""
 _DIGIT_GROUP = re.compile("[0-9]{2,3}")
-"""`estimate_tokens` counts each of these as one token."""
+"""Matches the digit groups that `estimate_tokens` counts as one token."""
 _MOST_CACHED_COUNTS = 50_000
 _counts: dict[int, int] = {}
-"""Each turn recounts the previous turn's messages. The keys are hashes, so this cache retains no erased text."""
+"""Caches token counts between turns. It is keyed by hash, so that it retains no erased text."""
 
 
 def count_tokens(text: str, limit: int) -> int:

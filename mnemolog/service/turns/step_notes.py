@@ -20,7 +20,7 @@ from mnemolog.service.turns.relayed_messages import Dialogue
 
 MOST_NOTED_CALLS = 1_000
 _HEAD_LINES = 2
-"""A context begins with its tag and today's date."""
+"""The number of header lines in a context: its opening tag and today's date."""
 
 
 def make_digest(context: TurnContext, hidden_places: Iterable[int]) -> str:

@@ -89,7 +89,8 @@ class StepWriter:
         names = {call.name for call in calls if not call.id}
         messages = self._make_results(results, failures, names, is_whole=is_whole)
         steps = [*filter(is_step, replies)]
-        # While a call still lacks its result, an equal stored result belongs to an earlier call with the same id.
+        # If a call is still waiting, treat these as new results, even if an earlier call with the same id had identical
+        # ones.
         is_awaited = any(call and call.key in results and result is None for _, call, result in pair_steps(steps))
         return await self._store_steps(messages, steps, {row["id"] for row in steps if is_awaited})
 
@@ -121,7 +122,7 @@ class StepWriter:
         """Check steps like `Replies.check_late`, at a cost independent of the turn's length."""
         texts = self._texts
         if not outcome.repeated:
-            # The stream's version counts all its facts, and a message's number only the additions.
+            # Count the facts that did not add a message: versions count all facts, and message numbers only additions.
             other_fact_count = outcome.facts[0].version - rows[0]["number"]
             texts = await drop_live_steps(self._ports, self._ctx.tenant, self._question["id"], texts, other_fact_count)
         return [await self._replies.check_late(row, texts) for row in rows]
@@ -136,7 +137,7 @@ class StepWriter:
         result = stored[-1] if stored else None
         if result is None or result["content"] == GIVEN_UP:
             return None
-        # The record of an erased result names no call.
+        # Ignore the placeholder of an erased result, which has no call key.
         return result if get_call_key(parse_metadata(result["metadata"])) == call_id else None
 
     def _make_results(
@@ -186,7 +187,7 @@ class StepWriter:
             async for row in earlier_rows:
                 if row.get("command") == answer_command:
                     return True
-                # The turn was open at its last live call, or else a regeneration has opened it again.
+                # Stop at the question or the turn's last live call, since the turn was still open then.
                 is_own_call = row.get("question") == step["question"] and row["role"] == "ASSISTANT" and is_step(row)
                 if row["number"] <= self._question["number"] or (is_own_call and not row.get("withdrawn")):
                     break
@@ -229,7 +230,8 @@ class StepWriter:
                 rows = await self._replies.append(keyed_ctx, messages)
                 break
             except ServiceError as error:
-                if error.reason is not Reason.KEY_REUSED:  # Otherwise a concurrent attempt has taken this part.
+                # If a concurrent attempt has used this key, try the next one.
+                if error.reason is not Reason.KEY_REUSED:
                     raise
 
         return [await self._replies.check_late(row) for row in rows]

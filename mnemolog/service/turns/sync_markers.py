@@ -75,7 +75,8 @@ class HistoryMarkers:
             self.expired_ids.update(
                 marker.message_id for marker in self._markers[place] if marker.expired and marker.message_id
             )
-            if notes and len(rows) == ROWS_PER_REF:  # An unread marker may belong to an erased version.
+            # The results were cut off, so add an unknown marker in case we missed an erased version.
+            if notes and len(rows) == ROWS_PER_REF:
                 self._markers[place].append(SyncMarker(digest))
         return [row for rows in found for row in rows if row["group"] == self._chat.group]
 

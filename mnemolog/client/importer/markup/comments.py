@@ -57,7 +57,6 @@ class VisibleText:
         self.text = "\n".join(_close_gaps(line) for line in lines if _GAP not in line or line.strip(f"{_GAP} \t>"))
 
     def _remove(self, opening: re.Match[str]) -> Edit | None:
-        """Return the edit that removes the comment at an opening delimiter, or None if that is ordinary text."""
         text, kind = opening.string, str(opening.lastgroup)
         closing = None if kind in self._unclosed else _find_closing(opening, kind)
         starts = [delimiter.start() for delimiter in (opening, closing) if delimiter]

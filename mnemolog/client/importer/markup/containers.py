@@ -163,7 +163,6 @@ class _Rewriter:
         return "" if self._ends_line(end) else self._text[match.start() : end], end
 
     def _read_directive(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Open a container at `:::note Title`, or close one at a bare `:::`."""
         sign = match[0][0]
         if self._ends_line(match.end()):
             return self._close(sign, match.end())
@@ -197,7 +196,6 @@ class _Rewriter:
         return self._open(details, summary.end())
 
     def _read_element(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Read an opening, closing or self-closing HTML or JSX tag, such as `<Tab label="UK">`."""
         name = match[0].lstrip("</")
         end = self._find_script_end(match.end(), ">")
         if end is None:

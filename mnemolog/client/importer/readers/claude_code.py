@@ -172,7 +172,6 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
 
 
 def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
-    """Return the indexes of the queued prompts that this step consumes."""
     # A hook blocked a prompt. Use the one that its message quotes, or else the most recent.
     if step.get("preventContinuation"):
         quoted = [index for index, prompt in waiting.items() if prompt in text]

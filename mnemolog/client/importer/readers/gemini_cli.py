@@ -90,12 +90,10 @@ class _Transcript:
         """The ids of messages that left the model's history but remain in the transcript."""
 
     def rewind(self, first: str) -> None:
-        """Remove a message and everything after it."""
         while self.messages and self.messages.popitem()[0] != first:
             pass
 
     def set_history(self, history: dict[str, Fields]) -> None:
-        """Replace the model's history with these messages."""
         for name, message in history.items():
             self.messages.setdefault(name, message)
         self.forget(self.messages.keys() - history.keys())

@@ -78,7 +78,6 @@ class _Block:
         return not self.is_item and len(self.lines) == 1 and bool(_UNDERLINE.match(line))
 
     def find_lead(self, following: _Block) -> str:
-        """Return the part of this block that introduces the next block, if any."""
         if self.is_item or following.section is not self.section:
             return ""
 

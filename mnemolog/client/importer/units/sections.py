@@ -81,7 +81,6 @@ def _list_passages(blocks: Sequence[Block], title: Block | None) -> list[PlacedP
 
 
 def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
-    """Copy introductory passages into the containers that they introduce."""
     for _, group in groupby(passages, key=lambda placed: _list_headings(placed.path)):
         neighbours = list(group)
         for placed in neighbours:
@@ -212,7 +211,6 @@ def _name_heading(scope: Scope) -> str:
 
 
 def _write_body(part: _Part, depth: int) -> str:
-    """Join the fragments into one text, labelling any scopes nested deeper than `depth`."""
     texts = []
     for scopes, group in groupby(part, key=lambda fragment: fragment.path[depth : depth + 1]):
         if scopes:
