@@ -10,7 +10,7 @@ kind: Kustomization
 namespace: mnemolog
 resources: [../../base]
 images:
-  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.10.0-light}
+  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.11.0-light}
 replicas:
   - {name: gateway, count: 3}
   - {name: sequencer, count: 3}
