@@ -1,4 +1,4 @@
-"""A snapshot of an owner's messages for one search. All sources read rows and check for secrets through it.
+"""A snapshot of an owner's messages for one search. Sources use it to read rows and check them for secrets.
 
 A *place* is a message's index in the table. *Secrecy* is how likely a text is to reveal a secret, based on its wording
 and a *probe* (a linear classifier on its vector). The table is *open* inside `MessageIndex.open_table`. That lock is

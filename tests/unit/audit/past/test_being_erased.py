@@ -1,6 +1,6 @@
 """Guarantee 7 for audits: once an erasure is acknowledged, no query about the past returns the data.
 
-No eraser runs in these tests, so the hidden data stays in the log.
+No background eraser runs here, so the hidden data stays in the log until a test erases a range itself.
 """
 
 from __future__ import annotations
