@@ -128,8 +128,8 @@ class Metrics:
         )
         self.chat_cache_marks = Counter(
             "mnemolog_chat_cache_marks",
-            "Chat completions with a history, by result: marked; or without a cache breakpoint in it, because the "
-            "request leaves its cache unnamed, or has no-room for another.",
+            "Chat completions with a history, by whether a cache breakpoint was added: `marked`, `unnamed` (the "
+            "request does not name its cache) or `no-room` (it already has the most breakpoints allowed).",
             ["result"],
             registry=registry,
         )
