@@ -15,14 +15,14 @@ __all__ = ["AGENT", "ImportReport", "bring", "read"]
 
 
 def read(file: Path) -> ChatExport:
-    """Return the contents of an export. Raises Malformed with the line, or Unavailable."""
+    """Return the contents of an export. Raises Malformed (with the line number) or Unavailable."""
     return collect_items(read_exports([file]))
 
 
 def bring(
     memory: Memory | None, export: ChatExport, *, user: str | None, agent: str | None = None, write: bool = True
 ) -> ImportReport:
-    """Import an export like `import_items`. Raises Invalid afterwards if anything was skipped."""
+    """Like `import_items`, but raise Invalid at the end if anything was skipped."""
     chats = [
         replace(export.chats.get(name) or Chat(name, [], "excerpt"), messages=messages)
         for name, messages in export.talks.items()

@@ -1,8 +1,8 @@
-"""Close a client without losing a write.
+"""Close a client without losing any writes.
 
 1. Running tools store their results, and queued events are sent. Only then is the transport closed.
 2. A cancellation stops the caller from waiting, but closing continues.
-3. Unsent events are raised as NotPublished, or logged if no caller is waiting.
+3. If events remain unsent, NotPublished is raised. If no caller is waiting, the error is logged instead.
 """
 
 from __future__ import annotations

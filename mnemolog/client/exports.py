@@ -1,4 +1,4 @@
-"""A whole export in memory, for programs written against earlier releases.
+"""Load a whole export into memory, for compatibility with earlier releases.
 
 `mnemolog.client.importer` streams instead.
 """
@@ -31,7 +31,7 @@ class ChatExport:
 
 
 def collect_items(items: Iterable[Item]) -> ChatExport:
-    """Return all items as one export. Raises Malformed for the first problem."""
+    """Return all items as one export. Raises Malformed at the first error."""
     export = ChatExport()
     name_counts: Counter[str] = Counter()
 

@@ -1,4 +1,4 @@
-"""Poll until a person's texts can be searched by meaning. Shared by both clients."""
+"""Poll until a user's texts are available to semantic search. Shared by both clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PAUSE_SECONDS = 0.2
 
 
 class IndexWait:
-    """Tracks the wait for indexing. Callers send `request` and `record` the result until `is_done` is true."""
+    """Tracks indexing progress. Send `request` and pass the result to `record` until `is_done` is true."""
 
     def __init__(self, user: Name | None, agent: Name, patience: float, on_progress: OnIndexed | None) -> None:
         self.request: ClientRequest[Json] = make_request("recall.advance_index", dict, user=user, agent=agent)

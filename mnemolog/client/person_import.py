@@ -1,4 +1,4 @@
-"""Requests that import a person's export in parts, shared by both clients."""
+"""Requests that import a user's export in batches, shared by both clients."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Imported:
 def list_requests(
     export: Mapping[str, Any], total: Imported, user: Name | None, agent: Name | None, *, dry_run: bool
 ) -> Iterator[ClientRequest[None]]:
-    """Yield the requests that import an export. Send them one at a time, and their results are added to `total`.
+    """Yield the requests that import an export. Send them one at a time. Each result is added to `total`.
 
     Raises Invalid before the first request if the export is damaged.
     """

@@ -10,7 +10,7 @@ from mnemolog.client.importer.units.unit import PART_NAME
 
 _MARKUP = re.compile(r"</?[A-Za-z][^<>]{0,500}+>|(?<=\])\([^()\s]{0,500}+\)|^[ \t]*+\d{1,3}[.)] ", re.MULTILINE)
 _BORDER = re.compile(r"(?<=[.!?])\s|(?<=。)|[:;]\s| [/>] |[\n|]|<!--|-->|%%|:::\w*+|[{}\[\]]")
-"""The end of a sentence, line, label or cell, or a delimiter of a comment, an admonition or a link."""
+"""Matches the end of a sentence, line, label or cell, and the delimiters of comments, admonitions and links."""
 _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
 """Full stops are tokens, so that "It is free." does not match inside "It is free for members."."""
 

@@ -74,12 +74,12 @@ def as_list(value: object) -> list[Any]:
 
 
 def repair_text(text: str) -> str:
-    """Replace lone surrogates, which remain where JavaScript has truncated an emoji."""
+    """Replace lone surrogates, which are left behind when JavaScript truncates an emoji."""
     return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 
 def hash_text(text: str) -> str:
-    """Return a short hash of a text, to name an item that has no id."""
+    """Return a short hash of the text, used to identify items that have no id."""
     return sha256(repair_text(text).encode()).hexdigest()[:_HASH_DIGITS]
 
 
@@ -124,7 +124,7 @@ def extract_text(content: object) -> str:
 
 
 def strip_thoughts(answer: str) -> str:
-    """Return an answer without its leading reasoning block, which chat programs collapse."""
+    """Strip the leading reasoning block from an answer. Chat apps hide this block by default."""
     return _REASONING.sub("", answer).strip()
 
 
@@ -157,7 +157,7 @@ def parse_message(
 
 
 def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
-    """Return why a record of an unknown format is not a message."""
+    """Explain why a record in an unknown format could not be read as a message."""
     role = find_role(fields)
     speaker = find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields)
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)

@@ -18,7 +18,7 @@ from typing import IO, Any, cast
 from mnemolog.domain.values.errors import Malformed, Unavailable
 
 MAX_UNPACKED = 4 << 30
-"""The maximum bytes of text in an archive. Images and audio are not read, and do not count."""
+"""The maximum size of the text in an archive, in bytes. Images and audio are not read, and do not count."""
 TABLES = {".csv", ".tsv"}
 MARKDOWN = {".md", ".markdown", ".mdx"}
 CONVERT = "convert it to Markdown first, for example with `markitdown FILE -o FILE.md`"
@@ -44,7 +44,7 @@ _TOO_LARGE = (
 
 @dataclass(frozen=True, slots=True)
 class ExportFile:
-    """An input file. `label` is its name in messages. `named` is false if it was found in a folder or archive."""
+    """An input file. `label` is its display name. `named` is false if it was found in a folder or archive."""
 
     label: str
     path: PurePath

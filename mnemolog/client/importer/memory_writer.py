@@ -83,7 +83,7 @@ class MemoryWriter:
         self._queue(item, former=item)
 
     def write_tables(self, *, new_form: bool) -> None:
-        """Store the shared rows, and then retire their old formats and answers."""
+        """Store the shared rows, and then retire the outdated versions that they replace."""
         for agent, rows_by_table in self._waiting_rows.items():
             forms = TableForms(self._target, agent, new_form=new_form)
             tables = SharedTables(self._target, agent, self.failed_rows)
@@ -156,8 +156,8 @@ class MemoryWriter:
             self._superseded.append(old)
             return None
 
-        # The row is stored, unedited, in an older format. Update it in place if the key is the same, and otherwise
-        # replace it.
+        # The row was stored in an older format and has not been edited. Update it in place if the key is the same, and
+        # otherwise replace it.
         self._old_rows.setdefault(old.id, (old, []))[1].append(item)
         row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
         return row | {"pinned": True} if row and old.pinned else row

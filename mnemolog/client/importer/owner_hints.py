@@ -27,7 +27,7 @@ _MOST_HINTS = 20
 
 
 def find_owner_hints(record: Fields) -> frozenset[OwnerHint]:
-    """Return the record and metadata fields whose names suggest a person, or that contain an email address."""
+    """Find the record and metadata fields that may identify a person, by their name or an email address."""
     if find_role(record) not in {None, "user"}:  # Only user messages can identify the owner.
         return frozenset()
     hints = chain(_list_hints(record, ""), _list_hints(as_dict(record.get("metadata")), "metadata."))

@@ -1,8 +1,8 @@
 """Assign each item in an export to a user. Items that the export attributes to someone else are never reassigned.
 
-An export with only one user is imported under the name that the caller gives. We only know that there is no second user
-at the end, so items are spooled to an anonymous temporary file until then. Items with only a hint of their owner are
-also spooled, until we know which fields contain the selected name.
+An export with only one user is imported under the name that the caller gives. We must read the whole export to rule out
+a second user, so items are spooled to an anonymous temporary file. Items with only a hint of their owner are also
+spooled, until we know which fields contain the selected name.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ _SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
 _EXAMPLE_NAMES = 2
 _NOBODY = Account("")
-"""The owner of an item for which the export names no user or account."""
+"""A placeholder owner for items that have no user or account in the export."""
 _OwnedItem = Chat | ExportedMemory | ExportedPerson
 
 
 class Owners:
     """Decides which user each imported item belongs to.
 
-    Items go to `user`, whom the export may call `from_user`. If `user` is None, they keep their original users.
+    Items are assigned to `user`, who may be named `from_user` in the export. If `user` is None, they keep their
+    original users.
     """
 
     def __init__(self, user: str | None, from_user: str | None) -> None:
@@ -160,7 +161,7 @@ class Owners:
                 names.setdefault(name.casefold(), name)
 
     def _is_wanted(self, owner: Account) -> bool:
-        """Return whether to import an owner's items. An id must match exactly; an address may differ in case."""
+        """Return whether to import an owner's items. Ids must match exactly, but email addresses ignore case."""
         requested_name = self._from_user or self._user
         if not requested_name or owner == _NOBODY:
             return True

@@ -36,7 +36,7 @@ from mnemolog.client.models import Entry
 from mnemolog.domain.text.page_subjects import name_subject
 
 PageUnits = dict[Page, dict[str, Unit]]
-"""The units of each page, by their keys."""
+"""Maps each page to its units, which are indexed by key."""
 
 
 @dataclass(slots=True)

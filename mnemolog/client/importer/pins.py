@@ -1,4 +1,4 @@
-"""Find the new wording of a pinned rule by comparing their words."""
+"""Find the reworded version of a pinned rule by looking for shared words."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME
 _WORD = re.compile(r"[\u3040-\u30ff\u4e00-\u9fff]|[^\W\u3040-\u30ff\u4e00-\u9fff]+")
 """Matches a word, or a single Chinese or Japanese character, since those scripts have no spaces."""
 _LEAST_SHARE = 0.6
-"""The fraction of a rule's or line's words that a new rule must share to count as a rewording."""
+"""A new rule counts as a rewording if it contains this fraction of the words in the old rule or line."""
 
 
 class Rule(NamedTuple):

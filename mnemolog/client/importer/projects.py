@@ -23,13 +23,13 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")
-"""`-home-ann-shop` for `/home/ann/shop`, or `C--shop` on Windows."""
+"""Matches a folder name such as `-home-ann-shop` (for `/home/ann/shop`), or `C--shop` on Windows."""
 _MEMORY_FOLDER = "memory"
 _FIRST_LINES = 50  # how many lines to search for the working folder
 
 
 def find_transcript_project(rows: Iterable[Fields]) -> Project | None:
-    """Return the project where a transcript started, if it is recorded."""
+    """Return the project in which a session started, if the transcript records it."""
     folder = _find_working_folder(rows)
     return _describe_project(folder) if folder else None
 

@@ -75,7 +75,7 @@ class ImportReport:
                 names.append(name)
 
     def add_problem(self, detail: str) -> None:
-        """Count something that was not imported."""
+        """Count a skipped item."""
         self.failed += 1
         if self.failed <= MAX_LISTED:
             self.problems.append(detail)

@@ -132,7 +132,7 @@ class Restatements:
 
 
 class Line(NamedTuple):
-    """A line of a unit's body, with its file path hash and innermost heading."""
+    """A line of a unit's body, with its page's origin and its innermost heading."""
 
     origin: str
     section: str
@@ -166,7 +166,7 @@ def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: 
     overlaps = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
     best = max(overlaps, key=lambda key: overlaps[key], default=None)
     if best is None or overlaps[best] <= len(set(words)) / 2:
-        return Restatement([])  # No unit has more than half of its words, so the memory was mostly markup.
+        return Restatement([])  # No unit contains more than half of the memory's words, so it was mostly markup.
 
     best_words = _WORD.findall(units[best].body)
     is_extended = _is_subsequence(words, best_words) and not stored_words.issuperset(best_words)

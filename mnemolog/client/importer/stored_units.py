@@ -21,7 +21,7 @@ BY_PARAGRAPH = 2
 BY_SECTION = 3
 _KEY_PREFIX = "notes/"
 _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", ORIGIN, FOLDERS, FORM)}
-"""The metadata keys that `_recover_origin` restores, by their names in a memory's history."""
+"""Maps field names in a memory's history to the metadata keys that `_recover_origin` restores."""
 
 
 class StoredUnits:

@@ -11,12 +11,12 @@ from mnemolog.domain.values.time_input import check_time, explain_mistake
 
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
 _DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
-"""`4.5.2026` or `05/04/26`. The groups are the first number, the separator and the second number."""
+"""Matches `4.5.2026` or `05/04/26`, and captures the first number, the separator and the second number."""
 _YEAR_FIRST = re.compile(
     r"(?<![\d:./-])(?P<year>\d{4}) ?(?:(?P<sign>[./-])|[年년]) ?(?P<month>\d\d?) ?(?(sign)(?P=sign)|[月월]) ?"
     r"(?P<day>\d\d?)(?![\d:])(?:\.| ?[日일])?"
 )
-"""`2026/5/4`, `2026. 5. 4.`, `2026年5月4日` or `2026년 5월 4일`."""
+"""Matches `2026/5/4`, `2026. 5. 4.`, `2026年5月4日` or `2026년 5월 4일`."""
 _OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
 """Text to strip, because dateutil reverses the sign of GMT+2 and cannot parse long zone names."""
 _ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
@@ -56,7 +56,7 @@ def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
 def _parse_number(number: float) -> datetime:
     if int(number) in _SHEET_DAYS:
         return _SHEET_EPOCH + timedelta(seconds=round(number * 86_400))
-    # Guess the unit. In seconds, a number above the limit would be after the year 5000.
+    # Guess the unit. A number above the limit can't be in seconds, because that would be after the year 5000.
     for _ in ("milli", "micro", "nano"):
         if number > _LATEST_SECOND:
             number /= 1_000

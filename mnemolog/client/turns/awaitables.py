@@ -22,7 +22,7 @@ async def resolve(value: Any) -> Any:
 
 
 def reject_awaitable(value: Any) -> Any:
-    """Return a function's result. Raises Invalid for a coroutine, such as from a lambda around an `async def`."""
+    """Return `value`. Raises Invalid if it is a coroutine, for example from a lambda that wraps an async function."""
     if inspect.iscoroutine(value):
         value.close()
         raise Invalid(_NEEDS_ASYNC)

@@ -32,7 +32,7 @@ def run_calls(run: Run) -> None:
 
 
 def skip_calls(run: Run, *, is_stopped: bool = False) -> None:
-    """Record that the calls this attempt did not reach were not run."""
+    """Record this attempt's remaining calls as skipped."""
     for write in run.plan_skips(is_stopped=is_stopped):
         write()
 
@@ -123,7 +123,7 @@ async def _call_in_thread(tool: Callable[[], Any]) -> Any:
 
 
 def _drain(result: Any) -> Any:
-    """Run a generator's body now, so that its exceptions count as the tool's."""
+    """Consume a generator now, so that any exception is handled as a tool error."""
     return _read_ahead(result) if inspect.isgenerator(result) else result
 
 

@@ -1,4 +1,4 @@
-"""Requests for programs that keep their own history, and the ordering of a stored history."""
+"""Build requests for programs that keep their own history, and sort stored messages."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def order_messages(messages: Sequence[Message]) -> list[Message]:
 
 
 def _prepare_for_sync(message: Any) -> Any:
-    """Convert a history message for `sync`, keeping `ref`, `was_stored` and `is_new` from becoming metadata."""
+    """Prepare a message for `sync`, keeping `ref`, `was_stored` and `is_new` out of its metadata."""
     own = {name: message[name] for name in _SYNC_FIELDS if name in message} if isinstance(message, Mapping) else {}
     rest = {name: value for name, value in message.items() if name not in own} if own else message
     (prepared,) = recall.prepare_messages([rest], None)

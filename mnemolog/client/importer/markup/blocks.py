@@ -35,11 +35,11 @@ _CONTAINER = re.compile(r'^ {0,3}(?:<(?:[A-Z][a-z]|details|div|aside|section)|\{
 _CALLOUT = re.compile(r"\A\[!([\w-]++)[^\]\n]*+\][+-]? *+(.*)\n?")
 """Matches `[!warning] Title`, which starts a callout in Obsidian and on GitHub."""
 _TIGHT_HEADING = re.compile(r"(#{1,6})([^\W\d_].*[^.\n])")
-"""`##Salary`, which older renderers show as a heading."""
+"""Matches a heading without a space, such as `##Salary`, which older renderers accept."""
 _REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
-"""`[the form]`, whose address may be defined elsewhere on the page."""
+"""Matches a reference link such as `[the form]`, whose URL may be defined elsewhere on the page."""
 _HTML_LINK = re.compile(r'<a [^<>]{0,500}href="((?:https?|mailto):[^"<>]*)"[^<>]*>([^<>]*)')
-"""`<a href="https://example.org">the form`. The groups are the address and the text."""
+"""Matches `<a href="https://example.org">the form`, and captures the URL and the link text."""
 _HTML_TAG = re.compile(r"<!--.*?(?:-->|$)|</?[a-z][^<>]*>", re.DOTALL | re.IGNORECASE)
 _LINE_NUMBER = re.compile(rf"(?<={LABEL_SIGN})\d++{NUMBER_SIGN}")  # the number that begins a label line
 _HEADING_CHARACTERS = 80
@@ -110,7 +110,7 @@ def remove_comments(text: str, *, is_mdx: bool = False) -> VisibleText:
 
 
 def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False) -> list[Block]:
-    """Parse a page whose comments have been removed. Reference links are resolved to their addresses."""
+    """Parse a page whose comments have been removed. Reference links are resolved to their URLs."""
     parser = _NESTING_PARSER if is_mdx or _CONTAINER.search(text) else _PARSER
     environment: dict[str, Any] = {"references": {}}
     page = label_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx, by_paragraph=by_paragraph)

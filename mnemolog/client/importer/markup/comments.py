@@ -16,7 +16,7 @@ _HIDDEN_ELEMENT = (
     r"""(?:hidden(?=[\s>]|=["'{]?(?:hidden|true)|=""|='')"""
     r"""|style=["'{][^<>=?]{0,300}?(?<![\w-])(?:display: ?["']?none|visibility: ?["']?hidden)))[^<>]*+(?<!/)>"""
 )
-"""`<div hidden>` or `<span style="display: none">`, if the element can have content."""
+"""Matches the start tag of a hidden, non-void element, such as `<div hidden>` or `<span style="display: none">`."""
 _DELIMITERS = {
     "html": (r"<!(?=--)", r"--!?>"),  # <!-- text -->
     "hugo": (r"\{\{-? ?/\*", r"\*/ ?-?\}\}"),  # {{/* text */}}

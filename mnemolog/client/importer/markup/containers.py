@@ -23,7 +23,7 @@ LABEL_SIGN = "\x02"
 NUMBER_SIGN = "\x03"
 LABEL_CHARACTERS = 300
 _MAX_DEPTH = 20  # Only track this many nested containers, dropping the outermost.
-_MAX_FAILURES = 20  # Stop searching for ends after this many unclosed tags or expressions.
+_MAX_FAILURES = 20  # Give up looking for closing delimiters after this many unclosed tags or expressions.
 _MARGIN_CHARACTERS = 80  # how far `_find_margin` looks back
 _MARKUP = re.compile(
     r"""
@@ -45,9 +45,9 @@ _MARKUP = re.compile(
 the brace that opens MDX code, and "gap" is two or more empty lines.
 """
 _CLOSED_NAME = re.compile(r"(?:[<%] ?/ ?|\{%-? *+end)([\w.-]++(?:/[\w-]++)?)")
-"""The name in a closing tag: `</Tab>`, `{{< /tab >}}` or `{% endtab %}`."""
+"""Captures the name in a closing tag such as `</Tab>`, `{{< /tab >}}` or `{% endtab %}`."""
 _TEMPLATE = re.compile(r"(/ ?|end)?([\w./-]*+)(.*)", re.DOTALL)
-"""The inside of a template tag. The groups are the closing prefix, if any, the name, and the arguments."""
+"""Matches the content of a template tag, and captures the optional closing prefix, the name and the arguments."""
 _DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
 """Matches the text after the colons: `note Title`, `note[Title]`, `{note} Title` or `{.callout-note title="Title"}`."""
 _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
@@ -55,7 +55,7 @@ _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
 _SPACES = re.compile(r"[ \t]*+")
 _SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")  # the text of a `<summary>`, and its end tag
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
-"""An MDX expression that is only a string, such as `{"text"}`."""
+"""Matches an MDX expression that contains only a string, such as `{"text"}`."""
 _STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
 """Matches step tags: Mintlify's `Step`, GitBook's `step`, `Steps.Item` or `TutorialStep`."""
 _STEP_GROUP = re.compile(r"(?:steps|stepper)$", re.IGNORECASE)
@@ -235,7 +235,7 @@ class _Rewriter:
         return container.label
 
     def _open_template(self, match: re.Match[str], name: str, source: str, margin: str | None) -> Edit | None:
-        """Open a template tag's container. A condition, such as `{% if enterprise %}`, is its own label."""
+        """Open a template tag's container. A condition such as `{% if enterprise %}` is used as the label."""
         is_condition = name in {"if", "ifversion", "unless"}
         if margin is None or (is_condition and not self._ends_line(match.end())):
             # Keep the inline tag, but track it so that its end tag does not close an outer container.

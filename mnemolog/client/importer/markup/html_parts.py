@@ -1,4 +1,4 @@
-"""Reduce the HTML that editors such as GitBook put in Markdown to its visible content."""
+"""Extract the visible content from the HTML that editors such as GitBook embed in Markdown."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _replace_decoration(decoration: re.Match[str]) -> Edit:
 
 
 def remove_hidden_columns(text: str) -> str:
-    """Return HTML without the cells under a `<th data-hidden>`."""
+    """Remove table columns whose header is `<th data-hidden>`."""
     hidden_columns: set[int] = set()
     column = 0
 

@@ -9,7 +9,7 @@ _NUMBERED = re.compile(
     r"[*_(]{0,4}+(?P<word>[^\W\d_]{0,12}+) ?#?(?P<number>\d{1,3}+)(?: of \d++|/\d++)?[*_]{0,3}+"
     r"(?:\\?[.):](?!\d)| ?[-\u2013\u2014:|] | \(|\u2014|[\u3001\uff09\uff1a\u6b65\ufe0f\u20e3]|$|(?<=\*) )"
 )
-r"""The start of `1. Open`, `1\) Open`, `(1) Open`, `**Step 1:** Open` or `Schritt 1 - Öffnen`."""
+r"""Matches the prefix in `1. Open`, `1\) Open`, `(1) Open`, `**Step 1:** Open` or `Schritt 1 - Öffnen`."""
 
 
 class StepNumber(NamedTuple):

@@ -14,7 +14,7 @@ _TAG = re.compile(r"\{(?:%-?|\{[<%]) *+(?P<closes>/ ?|end)?(?P<name>[\w./-]++)(?
 """Matches opening and closing tags such as Hugo's `{{< code lang="go" >}}` or Liquid's `{% codeblock %}`."""
 _LANGUAGE = re.compile(r"""\b(?:(?:code)?lang(?:uage)?|syntax) ?[=:] ?["']?([\w+#-]++)""")
 _HUMAN_LANGUAGE = re.compile(r"(?!sh|js|ts|go|py|rb|rs|kt|md|tf)[a-z]{2}(?:[-_]\w++)?")
-"""`de` or `pt-BR`, but not the short name of a programming language."""
+"""Matches a locale such as `de` or `pt-BR`, but not a programming language such as `py`."""
 _CODE_NAME = re.compile(r"code(?:[-_]?block)?|highlight|terminal|console|shell|command", re.IGNORECASE)
 _MAX_INNER_TAGS = 20
 

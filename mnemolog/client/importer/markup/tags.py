@@ -11,7 +11,7 @@ _SCRIPT_TOKEN = re.compile(
 )
 """Matches a JavaScript or JSX string, a bracket, or the end of a block."""
 _ATTRIBUTE = re.compile(r"""(?:(?<![\w-])([\w-]++) ?[=:] ?\{?)?(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)""")
-"""`label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or a value without a name."""
+"""Matches `label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or an unnamed value."""
 _TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")  # a tag, or a code span to preserve (group 1)
 # The attributes that can label a container, in order of preference. "" is an unnamed value.
 _TITLES = ("label", "title", "header", "heading", "summary", "question", "caption", "tabname", "tab")
@@ -20,7 +20,7 @@ _TEXTS = (*_TITLES, "subtitle", "description", "text", "content", "answer", "mes
 _ADMONITIONS = frozenset(
     ("note", "tip", "info", "hint", "important", "attention", "caution", "warning", "danger", "error", "deprecated")
 )
-"""The kinds that Docusaurus, Sphinx and GitHub show as the default title of an admonition."""
+"""The admonition types that Docusaurus, Sphinx and GitHub use as default titles."""
 _INDEPENDENT = re.compile(
     r"tab|accordion|details|expand|collapse|collapsible|toggle|faq|admonition|callout|alert|notice|aside"
     r"|definition|field|update|^(?:if|ifversion|unless|raw|div|section|columns?|[:/])$",
@@ -33,7 +33,7 @@ The names `:` and `/` represent directives.
 
 
 def find_script_end(text: str, start: int, ending: str) -> int | None:
-    """Return the position after the first `ending` outside JavaScript's strings and brackets."""
+    """Return the position after the first `ending` that is not inside a JavaScript string or brackets."""
     depth = 0
     for token in _SCRIPT_TOKEN.finditer(text, start):
         depth += (token[0] in {"{", "["}) - (token[0] in {"}", "]"})
@@ -48,7 +48,7 @@ def list_attributes(source: str) -> list[tuple[str, str]]:
 
 
 def find_label(name: str, attributes: dict[str, str]) -> str:
-    """Return the title that a container shows, or else its kind if it is an admonition."""
+    """Return a container's visible title. For admonitions, fall back to the type."""
     titles = [attributes[key] for key in (*_TITLES, *_NAMES) if attributes.get(key)]
     kinds = [name, *(attributes.get(key, "") for key in ("type", "style", "color"))]
     titles += [kind.capitalize() for kind in kinds if is_admonition(kind)]
@@ -61,7 +61,7 @@ def is_admonition(name: str) -> bool:
 
 
 def is_independent(name: str) -> bool:
-    """Return whether a container of this name is known to make sense without its siblings."""
+    """Return whether this type of container is known to be self-contained."""
     return is_admonition(name) or bool(_INDEPENDENT.search(name))
 
 

@@ -52,7 +52,7 @@ def read_addresses(users: Iterable[object]) -> dict[str, str]:
 
 
 def _read_chat(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield a chat. If its messages form a tree, take the branch to the current leaf, or else to the newest one."""
+    """Yield a chat. If its messages form a tree, follow the current branch, falling back to the newest one."""
     messages: list[Fields] = [as_dict(message) for message in as_list(record.get("chat_messages"))]
     nodes = {find_name(message, "uuid"): message for message in messages}
     parents = [find_name(message, _PARENT) for message in messages]

@@ -58,7 +58,7 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield the messages that the user typed and saw in each session, excluding rewound ones."""
+    """Yield the messages that the user typed or saw in each session, excluding rewound ones."""
     sessions: dict[str, list[Fields]] = {}
     for row in rows:
         if row.get("type") == _REQUEST_COPY:
@@ -172,7 +172,7 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
 
 
 def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
-    # A hook blocked a prompt. Use the one that its message quotes, or else the most recent.
+    # A hook blocked a prompt. Pick the prompt quoted in the hook's message, or else the most recent one.
     if step.get("preventContinuation"):
         quoted = [index for index, prompt in waiting.items() if prompt in text]
         return quoted or [max(waiting)]

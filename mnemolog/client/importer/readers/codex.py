@@ -43,7 +43,7 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield the messages that the user typed and saw, excluding turns that were rolled back."""
+    """Yield the messages that the user typed or saw, excluding turns that were rolled back."""
     header = _find_payload(rows[0])
     # Skip subagent transcripts, because their prompts were not written by the user.
     if "subagent" in as_dict(header.get("source")):

@@ -40,7 +40,7 @@ def begins(record: Fields) -> bool:
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return "", as all lines of a session form one group."""
+    """Return a constant key (""), because all lines of a session belong to one group."""
     del record
     return ""
 
@@ -50,7 +50,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     starts = [number for number, row in enumerate(rows) if begins(row)]
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
         header, messages = _replay(rows[start:end])
-        if header.get("kind") == "subagent":  # Its prompts come from another agent.
+        if header.get("kind") == "subagent":  # A subagent's prompts are not written by the user.
             yield Skipped(len(messages), cause="subagent")
             continue
         chat = {"id": header["sessionId"], "title": header.get("summary"), "created": header.get("startTime")}
@@ -58,7 +58,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
-    """Return the header and the messages after all changes. A later line with the same id replaces a message."""
+    """Apply all changes, and return the header and messages. A line with a repeated id replaces the earlier message."""
     header: Fields = {}
     transcript = _Transcript()
 

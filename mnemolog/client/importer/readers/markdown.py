@@ -31,12 +31,12 @@ _CLOSING_HASHES = re.compile(r" #{1,6}$")  # the closing hashes in `## Food ##`
 _FIELD = re.compile(r"[\w-]+:")  # `title:`, which distinguishes front matter from a horizontal rule
 _BOLD_LEVEL = 7
 """The heading level for bold labels, below Markdown's six levels."""
-_SENTENCE_WORDS = 3  # the fewest words that count as a sentence
+_SENTENCE_WORDS = 3  # the minimum number of words in a sentence
 # Include the full-width punctuation used in Chinese and Japanese.
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
-"""The space between two sentences. Requiring four word characters rules out abbreviations such as "Dr."."""
+"""Matches the space between sentences. Requiring four word characters rules out abbreviations such as "Dr."."""
 _LONGEST_LEAD_CHARACTERS = 300
 _LONGEST_HEADING_CHARACTERS = 1_000
 
@@ -157,8 +157,7 @@ def _shorten_heading(heading: str) -> str:
 def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
     """Yield each block with its lead, which is the text that introduces it.
 
-    A block that only introduces the next one is skipped. If it has a lead of its own, it is kept so that lead isn't
-    lost.
+    A block that only introduces the next one is skipped, unless it has a lead of its own that would be lost.
     """
     block = next(blocks, None)
     lead = ""

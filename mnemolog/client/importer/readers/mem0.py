@@ -93,7 +93,7 @@ def _parse_table_row(row: TableRow, source: Source) -> Item:
 
 
 def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:
-    """Return a row in the latest shared format, whose text starts with the cells that give its subject."""
+    """Convert a row to the latest shared format, in which the text starts with the subject cells."""
     fields, cells, subject = row.with_subject
     memory = _make_memory(fields, source)
     # Keep subject columns named `state` or `score` in the metadata, even though Mem0 uses those names internally.
@@ -146,7 +146,7 @@ def _find_expiry(fields: Fields, source: Source) -> str | None:
     """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
     for name in EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
-            # Midnight only indicates a plain date if the export gave neither a time of day nor a Unix timestamp.
+            # Treat midnight as a plain date, unless the export gave a time of day or a Unix timestamp.
             is_date_only = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
             if time >= _NEVER:
                 return None

@@ -74,7 +74,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _find_owners(records: Sequence[Fields]) -> list[str]:
-    """Return each record's owner, using one method for all records.
+    """Return each record's owner. Owners are only guessed if no record has a user field.
 
     An `email` on an answer is ignored, because it may belong to a colleague.
     """

@@ -97,7 +97,7 @@ def _is_bare(heading: Block, following: Block | None) -> bool:
 
 
 def _list_containers(block: Block, following: Block | None) -> tuple[Container, ...]:
-    """Return a block's containers, without those that only style a heading: `<div align="center">## Leave</div>`."""
+    """Return a block's containers, excluding any that only style a heading, such as `<div align="center">`."""
     containers = block.containers
     if block.node.type == "heading" and following is not None:
         while containers and containers[-1].name == "div" and containers[-1] not in following.containers:

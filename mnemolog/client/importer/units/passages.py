@@ -31,7 +31,7 @@ _MARKUP = re.compile(
 )
 """Matches embedded files, images, link addresses, tags, `{: .wide}`, `[TOC]`, block ids, snippets and punctuation."""
 _SUBPAGE = re.compile(r"\A\[[^\[\]]*+\]\([^\s:]*%20[0-9a-f]{32}\.(?:md|csv)\)")
-"""Matches Notion's link to a subpage, which would match that page's questions without answering them."""
+"""Matches a Notion subpage link. Searches for that page would find the link, which contains no answer."""
 PART_CHARACTERS = 1_500
 """The maximum length of a part, chosen so that it fits in half of the default budget along with its headings."""
 

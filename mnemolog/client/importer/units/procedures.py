@@ -19,11 +19,11 @@ from mnemolog.client.importer.units.outline import Path, find_common_path, is_in
 from mnemolog.client.importer.units.passages import Passage
 
 _MAX_STEP_PASSAGES = 100
-"""Numbers that are further apart than this are chapters rather than steps."""
+"""Numbered items that are more than this many passages apart are chapters rather than steps."""
 _ALTERNATIVES = frozenset(("option", "method", "alternative", "example", "scenario", "case", "solution", "figure"))
-"""Numbered words that mark alternatives rather than steps, as in "Option 2".
+"""Words that introduce numbered alternatives rather than steps, as in "Option 2".
 
-If a word is missing, we just join more text than necessary.
+If a word is missing from this list, we just join more text than necessary.
 """
 
 
