@@ -28,7 +28,7 @@ async def run_look_ups(
     """Run the model's searches, and return the results by call id. `calls` maps ids to arguments.
 
     Items in `context` or in earlier results are excluded. `options` identifies the conversation and holds the context
-    options. Without a question, nothing is found.
+    options. If `question_id` is None, no searches are run.
     """
     impossible = dict.fromkeys(calls, _IMPOSSIBLE)
     if question_id is None:

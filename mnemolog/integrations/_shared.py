@@ -26,7 +26,7 @@ MAX_HITS = 100
 CONCURRENCY = 32
 CUT_SUFFIX = " […]"
 CUT_LENGTH = 2_000
-"""How many characters `fit_text` keeps of a text that is too large. `CUT_SUFFIX` follows them."""
+"""`fit_text` truncates an oversized text to this many characters, and appends `CUT_SUFFIX`."""
 _ITEM_BYTES = 1_000_000
 """The limit for text and metadata combined. The rest of an item's 1 MiB is reserved for names."""
 _REQUEST_BYTES = 3 << 20
@@ -82,7 +82,7 @@ def make_ref(identifier: str) -> str:
 
 
 def describe_call(identifier: str | None, name: str | None, arguments: object) -> dict[str, Any]:
-    """Return a tool call as an element of a message's `tool_calls`."""
+    """Format a tool call for a message's `tool_calls` list."""
     return format_call({"id": identifier or "", "name": name or "", "arguments": dump_json(arguments)})
 
 
@@ -104,7 +104,7 @@ def fit_text(text: str, original: object) -> str:
 
 
 def is_id(key: str) -> bool:
-    """Return whether a key has the form of a memory's id."""
+    """Return whether a key looks like a memory id."""
     return _ID.fullmatch(key) is not None
 
 
@@ -127,7 +127,7 @@ async def find_by_key(memory: AsyncMemory, user: str, agent: str, key: str) -> E
 
 
 async def find_by_id(memory: AsyncMemory, user: str, agent: str, identifier: str) -> Entry | None:
-    """Return the memory with this id, if it belongs to this person and agent."""
+    """Return the memory with this id, if it belongs to this user and agent."""
     if is_id(identifier):
         with suppress(NotFound):
             entry = await memory.get(identifier)

@@ -8,7 +8,7 @@
 1. Each file is a memory, keyed by its path (`/memories/…`). Other agents can search it, and its history keeps earlier
    versions.
 2. If a file has changed since Claude read it, a write is rejected, and Claude is told so.
-3. A directory exists while it has files. Renaming a file creates a new memory with its own history.
+3. A directory only exists while it contains files. Renaming a file creates a new memory with its own history.
 4. Responses use the wording in Anthropic's documentation, which Claude is familiar with.
 """
 
@@ -31,7 +31,7 @@ _EMPTY = "(an empty file)"
 """A placeholder for empty files, because a memory cannot be empty."""
 _LISTED_DEPTH, _KIB_BYTES = 2, 1_024
 _MAX_VIEW_CHARACTERS = 16_000
-"""The limit at which Claude expects views to be truncated."""
+"""Claude expects longer views to be truncated to this length."""
 _MAX_OCCURRENCES = 50
 
 

@@ -1,4 +1,4 @@
-"""A memory store for agents of the Strands SDK, stored in mnemolog.
+"""A memory store for Strands agents, backed by mnemolog.
 
     from strands import Agent
     from strands.memory import MemoryManager
@@ -7,7 +7,7 @@
     agent = Agent(memory_manager=MemoryManager(stores=[MnemologMemoryStore("./memory", user="ann")]))
 
 1. Identical texts are stored only once, because the framework may write the same extracted text again.
-2. The agent gets a tool to erase a memory, given its id from a search.
+2. The agent gets a tool that erases a memory by the id from a search result.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class MnemologMemoryStore(MemoryStore):
             [_shared_to_entry(item) for item in shared if not item.pinned],
             await self._search_chats(query) if self._chats else [],
         ]
-        # Interleave the kinds, as their scores are not comparable.
+        # Interleave the different kinds of results, because their scores are not comparable.
         return pinned + [entry for entry in chain(*zip_longest(*kinds)) if entry is not None][:limit]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:

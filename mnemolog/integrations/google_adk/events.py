@@ -1,4 +1,4 @@
-"""Select the events of a session to store, and convert them to messages."""
+"""Select which session events to store, and convert them to messages."""
 
 from __future__ import annotations
 

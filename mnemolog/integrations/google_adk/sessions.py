@@ -56,8 +56,8 @@ class SessionWriter:
         for refs in split_batches(rewound_refs, turns.MAX_SYNC_MESSAGES):
             await self._memory.send(turns.sync([], discarded=refs, **self._address))
 
-        # Only pass `is_whole` if the session has rewinds, since it is needed to cancel one. Otherwise an outdated copy
-        # of the session would be mistaken for a fork.
+        # `is_whole` is needed to cancel a rewind, so only set it if the session has rewinds. If it were always set, an
+        # outdated copy of the session would be mistaken for a fork.
         states = await self._sync(messages, store=True, is_whole=bool(rewound))
         return sum(synced.state == "gone" for synced in states)
 

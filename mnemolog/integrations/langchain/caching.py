@@ -1,7 +1,7 @@
-"""Add breakpoints for providers that only write their prompt cache at a breakpoint.
+"""Add prompt cache breakpoints for providers that require them.
 
-The provider marks the last message, but that question's context is absent from later requests. We therefore also mark
-the message before the question for Anthropic, and the two previous questions for OpenAI.
+The provider marks the last message, but later requests omit that question's context, so the cache would miss. We
+therefore also mark the message before the question for Anthropic, and the two previous questions for OpenAI.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def choose_cache_control(settings: Mapping[str, Any], other_breakpoints: int) ->
 
 
 def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[AnyMessage]:
-    """Add a breakpoint to the last text block. Anthropic does not allow them on reasoning or blank text."""
+    """Add a breakpoint to the last text block. Anthropic does not allow breakpoints on reasoning or blank text."""
     cacheable = list(messages)
     for place, message in reversed([*enumerate(messages)]):
         content = [message.content] if isinstance(message.content, str) else message.content

@@ -36,7 +36,7 @@ def list_unanswered(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
 
 
 def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
-    """Return the model's last reply and its results, if that reply calls tools."""
+    """If the model's last reply calls tools, return that reply and the tool results."""
     start = find_last_reply(chat)
     if start < 0 or not is_step(chat[start]):
         return []
@@ -44,7 +44,7 @@ def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
 
 
 def describe_for_sync(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
-    """Convert a message to the form that `Conversation.sync` compares."""
+    """Convert a message to the format used by `Conversation.sync`."""
     entry = _describe(message)
     if not is_spoken(message):
         entry["text"] = entry["text"][:_COMPARED_STEP_CHARACTERS]

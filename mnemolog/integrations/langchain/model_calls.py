@@ -126,7 +126,7 @@ class ModelCalls(BaseCallbackHandler):
         return is_agents
 
     def _record_caller(self, details: dict[str, Any]) -> bool:
-        """Record and return whether a starting call is the agent's own.
+        """Record and return whether a new call was made by the agent itself.
 
         A call in a chain inherits the chain's owner.
         """
@@ -155,7 +155,7 @@ class AsyncModelCalls(ModelCalls):
 
 
 def can_see_caller() -> bool:
-    """Return whether this LangChain release still has the handler that identifies the agent's own call."""
+    """Return whether this LangChain release still has the handler that we use to identify the agent's calls."""
     constants = inspect.unwrap(create_agent).__code__.co_consts
     return any(isinstance(code, CodeType) and code.co_name.startswith(_HANDLER_NAME) for code in constants)
 

@@ -40,7 +40,7 @@ class OpenTurn(TypedDict):
     given: list[dict[str, Any]]
     """The ids and versions of the recalled items that have reached the model."""
     message_id: NotRequired[str | None]
-    """LangChain's id of the question."""
+    """The question's LangChain message id."""
     earlier_ids: NotRequired[list[str]]
     """LangChain's ids for other messages that the user sent along with the question."""
     must_store_question: NotRequired[bool]
@@ -66,7 +66,7 @@ class TurnWriter:
         self._stored_ids: dict[str | None, str] = {}
         self._unstored_steps: list[BaseMessage] = []
         self.gone_ids: set[str] = set()
-        """LangChain's ids of the messages that were undone or erased."""
+        """The LangChain ids of messages that were undone or erased."""
 
     async def sync(self, chat: Sequence[BaseMessage], *, has_thread: bool) -> None:
         """Sync the thread with the stored conversation, and withdraw any messages that a fork has left behind."""
@@ -90,7 +90,7 @@ class TurnWriter:
             self.turn["question"] = None
 
     async def has_left_all_behind(self) -> bool:
-        """Return whether the run has no history even though its conversation does, which may indicate a fork."""
+        """Return whether the run has no history although its conversation has messages, which may indicate a fork."""
         has_history = (
             self._stored_ids or self.gone_ids or any(isinstance(message, AIMessage) for message in self.run.chat)
         )
@@ -275,5 +275,5 @@ class TurnWriter:
 
 
 def _split_from_end(entries: Sequence[dict[str, Any]]) -> list[list[dict[str, Any]]]:
-    """Split entries into batches, newest first. For example, [1, 2, 3, 4, 5] in twos gives [4, 5], [2, 3], [1]."""
+    """Split entries into batches, newest first. For example, with size 2, [1, 2, 3, 4, 5] gives [4, 5], [2, 3], [1]."""
     return [batch[::-1] for batch in split_batches(reversed(entries), turns.MAX_SYNC_MESSAGES)]

@@ -3,7 +3,7 @@
 They handle lists and types differently from our conditions, so the server can only prefilter.
 
 A filter looks like `{"topic": "food", "score": {"$gte": 3}}`. `narrow_filter` builds the server-side condition, which
-may accept too much but must never reject a match. `matches_filter` then applies the exact filter on the client.
+may return extra items but must never reject a match. `matches_filter` then applies the exact filter on the client.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def _get_field(value: Any, name: str) -> Any:
 
 
 def _compare(value: Any, operator_name: str, operand: Any) -> bool:
-    """Apply one operator. Ordering compares numbers if both sides convert to one, and otherwise only strings."""
+    """Apply one operator. Comparisons are numeric if both sides convert to numbers, and otherwise need two strings."""
     if operator_name == "$eq":
         return bool(value == operand)
     if operator_name == "$ne":
@@ -73,7 +73,7 @@ def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[s
 
 
 def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
-    """Yield necessary conditions for one field's filter, skipping operators that cannot be translated."""
+    """Yield the prefilter conditions for one field, skipping operators that cannot be translated."""
     if isinstance(field_filter, list):
         field_filter = {"$in": field_filter}  # To be equal, the stored list must contain one of these items.
     elif not isinstance(field_filter, dict):

@@ -23,7 +23,7 @@ class Layout:
     """Maps namespaces to users with prefix patterns. The first matching pattern wins."""
 
     def __init__(self, user_from: Sequence[str] | Sequence[Sequence[str]]) -> None:
-        """Takes one pattern or several. Raises Invalid."""
+        """Accept a single pattern or a list of patterns. Raises Invalid."""
         single_pattern = tuple(label for label in user_from if isinstance(label, str))
         self._patterns = [single_pattern] if single_pattern else [tuple(pattern) for pattern in user_from]
         if any(pattern.count(_USER) != 1 for pattern in self._patterns):
@@ -63,7 +63,7 @@ def _read_person(pattern: Namespace, namespace: Namespace) -> str:
 
 
 def make_personal_key(namespace: Namespace, key: str) -> str:
-    """Return the key of an item in the personal layout."""
+    """Return an item's key in the personal layout."""
     return f"{_PERSONAL}{'.'.join(namespace)}..{key}"
 
 

@@ -64,7 +64,7 @@ async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
 
 
 def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
-    """Return the texts at the paths `fields`, or else the value's JSON. The path "$" means the whole value."""
+    """Return the texts at the given paths, falling back to the value's JSON. The path "$" means the whole value."""
     match list(value.values()):
         case [str(only)] if only and "$" in fields:
             return [only]
@@ -74,9 +74,9 @@ def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
 
 
 def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
-    """Return the value with its `texts` replaced by a corrected text. The first rule that works applies.
+    """Return the value with its `texts` replaced by a corrected text. The first applicable rule is used.
 
-    1. Replace each text where it occurs. For several texts, the correction must have one line each.
+    1. Replace each text where it occurs. If there are several, the correction must have one line per text.
     2. If the correction is a JSON object, it is the new value.
     3. Put the correction in the first of `TEXT_FIELDS` that exists in the value.
     4. Replace the whole value with `{"text": corrected}`.

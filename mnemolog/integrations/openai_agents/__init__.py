@@ -1,4 +1,4 @@
-"""Sessions of the OpenAI Agents SDK, stored in mnemolog.
+"""Sessions for the OpenAI Agents SDK, backed by mnemolog.
 
     from agents import Agent, Runner
     from mnemolog.integrations.openai_agents import MnemologSession, search_tool
@@ -8,7 +8,7 @@
     result = await Runner.run(agent, "Where is my order?", session=session, run_config=session.recall())
 
 1. An item is returned exactly as it was given, including unknown fields.
-2. The items of one call are stored once, even if a response was lost. If some are rejected, all are rolled back.
+2. Each call stores its items only once, even if a response is lost. If any item is rejected, all are rolled back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
 4. Withdrawn items are omitted, as are items whose call, result or answer is gone. Each omitted call is replaced with a
    note. An answer is withdrawn if it repeats something that was undone or erased during its run. If the question itself

@@ -76,7 +76,7 @@ class CompactedHistory:
         return _take_last(reading.stored, last)
 
     def begin_run(self) -> None:
-        """Record that a run begins with the items that were read last."""
+        """Start a run whose history is the result of the last read."""
         self._run_ids = set(self._read_ids)
 
     def record_added(self, messages: Iterable[Message]) -> None:
@@ -108,7 +108,7 @@ class CompactedHistory:
         await self._store(items, reading, replies[-1:])
 
     async def take_snapshot(self, limit: int, *, has_context: bool) -> Snapshot:
-        """Return at most `limit` of the last items, for automatic compaction.
+        """Return up to `limit` of the most recent items, for automatic compaction.
 
         The SDK only compacts items that reached the model unchanged, so the last turn is omitted if `has_context` is
         true.
@@ -159,7 +159,7 @@ class CompactedHistory:
         return _Reading(messages, summary.shorten(stored) if summary else stored)
 
     async def _find_summary(self, messages: Sequence[Message]) -> Summary | None:
-        """Return the newest valid summary, erasing any found along the way that may contain erased text."""
+        """Return the newest valid summary. Any summary checked that may contain erased text is itself erased."""
         summaries = filter(None, map(Summary.parse, messages))
         for summary in sorted(summaries, key=lambda summary: -summary.message.number):
             # Skip the summary if another reader erased it, a legal hold applies, or we lack permission.

@@ -4,12 +4,12 @@ OpenAI's API rejects a call without its result, a result without its call, reaso
 and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers:
 
     0  {"role": "user", "content": "Where is my order?"}
-    1  {"type": "reasoning", "id": "rs_1", …}                  left out, because 2 is
+    1  {"type": "reasoning", "id": "rs_1", …}                  left out, because item 2 is left out
     2  {"type": "function_call", "call_id": "c1", …}           left out, because its result is gone
     3  {"type": "function_call_output", "call_id": "c1", …}    erased
     4  {"type": "message", "id": "msg_1", …}                   sent to a model without its id
 
-The tool did still run, so each omitted call is replaced with a note.
+The tool has still run, so each omitted call is replaced with a note.
 """
 
 from __future__ import annotations

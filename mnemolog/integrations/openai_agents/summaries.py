@@ -44,7 +44,7 @@ class Summary:
                 return None
 
     def fits(self, messages: Sequence[Message]) -> bool:
-        """Return whether the summary is still valid: the same messages are live as when it was made."""
+        """Return whether the summary is still valid, meaning that its set of live messages is unchanged."""
         return not self.message.withdrawn and _make_digest(self._list_covered(messages)) == self.digest
 
     def has_lost_source(self, messages: Sequence[Message]) -> bool:
