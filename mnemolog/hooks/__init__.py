@@ -4,17 +4,17 @@ The agent starts a new process for each event and waits for it. To keep that fas
 imported when the folder is already open in another process. Everything else is imported lazily.
 
     command       `mnemolog hook`: it always exits with 0 before the agent's timeout
-    events        the handler of each event
+    events        the event handlers
     caller        the connection to a folder or a server
     own_settings  a folder's settings from a hook's environment
     learner       the process that keeps learning enabled after the hooks have exited
-    switches      when a hook does nothing
+    switches      the conditions under which hooks are skipped
     rules         the pinned rules of a project
-    seals         proof that the person has typed a rule
+    seals         proof that the user typed a rule
     history       blocked prompts, rewinds and forks
-    transcript    the reader of the agent's transcript
-    state         what is shared between a conversation's hooks
-    places        the user's folder, and the name of a project
+    transcript    the transcript reader
+    state         the state shared by a conversation's hooks
+    places        the location of the data folder or server, and its token
     installation  the entries in an agent's settings
-    shells        the command of an entry, for sh and PowerShell
+    shells        command quoting for sh and PowerShell
 """

@@ -50,7 +50,7 @@ class History:
         state.transcript_bytes = self._transcript.measure()
 
     def withdraw_legacy_prompt(self) -> None:
-        """Withdraw a pending prompt that release 0.3.0 stored, because adding a message would make it visible."""
+        """Withdraw a pending prompt stored by release 0.3.0, because adding a message would make it visible."""
         if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
 

@@ -1,9 +1,9 @@
 """A small background process that keeps learning enabled after the hooks have exited.
 
-The process that has the folder open only learns for connected programs, but a hook exits long before `learn_after`.
-Hooks therefore start one of these processes per folder and configuration, and each hook touches its lock file. It exits
-when the lock file goes stale or the folder is closed. Settings are passed through a pipe, because they may contain an
-API key.
+The process that has the folder open only runs learning while a program is connected, but a hook exits long before
+`learn_after`. Hooks therefore start one of these processes per folder and configuration, and each hook touches its lock
+file. It exits when the lock file goes stale or the folder is closed. Settings are passed through a pipe, because they
+may contain an API key.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _LOOK_SECONDS = 1.0
 
 
 def keep_learning(folder: Path, program: str, seconds: float) -> None:
-    """Keep background learning active for a program's settings for the next `seconds`. Raises OSError."""
+    """Keep background learning active with these settings for the given number of seconds. Raises OSError."""
     lock = _make_lock(folder, program)
     lock.path.touch()
     if lock.is_locked():

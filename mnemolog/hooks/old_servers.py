@@ -1,4 +1,4 @@
-"""Rewrite a request for a server of an earlier release, which rejects unknown fields."""
+"""Downgrade requests for older servers, which reject unknown fields."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ class OwnSettings(NamedTuple):
 
 
 def choose_default_settings() -> dict[str, int]:
-    """Return the defaults that differ between a hook and a program."""
+    """Return the default settings that are specific to hooks."""
     return {} if os.environ.get("MNEMOLOG_LINGER") else {"linger": _LINGER_SECONDS}
 
 
@@ -68,7 +68,7 @@ def apply_own_settings(folder: Path) -> OwnSettings:
 
 
 def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
-    """Return the cache file for these variables. Its name changes with the folder's persisted settings."""
+    """Return the cache file for these variables. Its name also depends on the folder's saved settings."""
     kept = b""
     with suppress(FileNotFoundError):
         kept = (folder / "settings.json").read_bytes()

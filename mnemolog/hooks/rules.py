@@ -51,7 +51,7 @@ class Rules:
         self._agent = agent
 
     def pin(self, texts: list[str], conversation: str, key: str) -> list[Rule]:
-        """Pin and return the rules that the user typed. Existing rules are just sealed."""
+        """Pin and return the rules that the user typed. Rules that already exist only get a seal."""
         rules = {_fold(rule["text"]): rule for rule in self._read(self._agent)}
         for number, text in enumerate(texts):
             if (rule := rules.get(_fold(text))) is None:
@@ -165,7 +165,7 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
 
 
 def _select_containing(rules: list[Rule], phrases: list[str]) -> list[Rule]:
-    # Only ASCII letters and digits continue a word, so that phrases also match in scripts without spaces.
+    # Only ASCII letters and digits count as word characters, so that phrases also match in scripts without spaces.
     patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(phrase)}(?![a-z0-9])") for phrase in phrases]
     return [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]
 

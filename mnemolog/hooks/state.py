@@ -107,7 +107,7 @@ class HookState:
         """The batch name of the last prompt that reached the model."""
 
     def read_other(self, session: str) -> HookState:
-        """Return the state of another conversation with the same memory."""
+        """Load the state of another conversation that uses the same folder or server."""
         return HookState(self._memory, session)
 
     def find_other(self, step: str | None) -> HookState | None:
@@ -191,7 +191,7 @@ class HookState:
             turn["given_before"] -= max(min(turn["given_before"], end) - start, 0)
 
     def add_message(self) -> None:
-        """Count one more message as being in the agent's history."""
+        """Increment the count of messages in the agent's history."""
         self.in_view = min(self.in_view + 1, _MOST_IN_VIEW)
 
     def clear_history(self) -> None:

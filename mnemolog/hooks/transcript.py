@@ -1,4 +1,4 @@
-"""Read a coding agent's transcript for what its events do not report: accepted prompts, rewinds and forks.
+"""Detect accepted prompts, rewinds and forks from a coding agent's transcript, since its events don't report them.
 
 Claude Code writes a tree of steps, linked by `uuid` and `parentUuid`. Codex writes numbered rows, and can start a new
 file that continues part of an old one. Transcripts can be many megabytes, so we only read the lines around a prompt,
@@ -59,7 +59,7 @@ class Transcript:
     def find_prompt(self, start: int, turn: str | None) -> PromptStep | None:
         """Return a turn's first prompt after `start`. Blocked prompts do not appear in the transcript.
 
-        A Codex prompt always counts as having reached the model. A Claude Code prompt only does if a reply follows.
+        A Codex prompt always counts as having reached the model. A Claude Code prompt only counts if a reply follows.
         """
         step = None
         for position, line in self._read_forward(start):
@@ -103,7 +103,7 @@ class Transcript:
         return bypassed
 
     def find_base_end(self) -> int | None:
-        """Return the ordinal at which Codex cut off the history that this file continues."""
+        """If this Codex file continues an older one, return the ordinal where the inherited history ends."""
         end = _get_fields(self._read_header(), "history_base").get("end_ordinal_exclusive")
         return end if isinstance(end, int) else None
 
