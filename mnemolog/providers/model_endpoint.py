@@ -174,7 +174,7 @@ def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:
     with suppress(ValueError, RecursionError):
         body = json.loads(text)
     status = response.status_code
-    # Routers can send a success status first, and then report the provider's failure in the body.
+    # API routers can send a success status first, and then report the provider's failure in the body.
     if response.is_success and (error := _find_error(body)):
         code = error.get("code")
         status = code if isinstance(code, int) and code in _ERRORS else HTTPStatus.BAD_GATEWAY.value
