@@ -1,4 +1,4 @@
-"""The errors of use cases. An error says what is wrong and where, but never quotes the caller's data."""
+"""Errors raised by use cases. An error says what is wrong and where, but never quotes the caller's data."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from http import HTTPStatus
 from typing import NotRequired
 
 from pydantic import ValidationError
-from typing_extensions import TypedDict  # pydantic requires this one before Python 3.12
+from typing_extensions import TypedDict  # pydantic requires this version before Python 3.12
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Reason, Rejected
 
 _MAX_FIELDS = 20
-_MAX_STEP_CHARACTERS = 100  # for each name in a field's path, which may be a caller's own key
+_MAX_STEP_CHARACTERS = 100  # per segment of a field's path, since callers can choose their own keys
 
 
 class Failure(StrEnum):
@@ -28,7 +28,7 @@ class Failure(StrEnum):
     BROKEN = "broken"  # an internal error
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
-    START_AGAIN = "start-again"  # A cursor of the change feed comes from a history that the log no longer has.
+    START_AGAIN = "start-again"  # A change feed cursor refers to history that is no longer in the log.
 
 
 STATUS: Mapping[Reason | Failure, int] = {
@@ -79,7 +79,7 @@ class FieldError(TypedDict):
 
 
 class ServiceError(MnemologError):
-    """The error of a use case. Its message is `detail`, or is built from `fields`.
+    """An error raised by a use case. Its message is `detail`, or is built from `fields`.
 
     `existing` is the id of the entity that already has a requested key. `retry_after` is in seconds.
     """

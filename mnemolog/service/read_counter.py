@@ -5,7 +5,7 @@
 3. Memory is bounded: written records are evicted, oldest first. If all records are unwritten, new reads are dropped,
    and the drops are counted.
 4. The last use of each credential is written at most once a minute, and when the process stops.
-5. Empty reads of a recently erased person are counted without name and query, so that checking an erasure does not
+5. Empty reads of a recently erased person are counted without the name or query, so that checking an erasure does not
    store the name again.
 6. A gateway that is not notified of erasures never writes a query twice, since the second write could restore a query
    that was erased in between.
@@ -64,7 +64,7 @@ class Recorder:
         """Create a recorder that buffers up to `most` records. `clock` returns µs, and `entropy` returns random bytes.
 
         If `queries` is true, query texts are stored too. If `counts` and `queries` are both false, a read is only
-        recorded if it passes its own mode.
+        recorded if it specifies its own mode.
         """
         self.writing = threading.Lock()
         self.recorded = 0
@@ -77,7 +77,7 @@ class Recorder:
         self._max_records = most
         self._told_of_erasures = told_of_erasures
         """This is false if other processes can erase data without calling `forget`."""
-        # The growing record of each series, oldest first.
+        # The open record for each series, oldest first.
         self._rolling: dict[_Series, _OpenRecord] = {}
         # The series whose records have changed since the last `take`.
         self._changed: set[_Series] = set()

@@ -1,4 +1,4 @@
-"""Call a use case with bytes in and bytes out, so that the call can cross threads and processes."""
+"""Call a use case with serialized arguments and results, so that the call can cross threads and processes."""
 
 from __future__ import annotations
 

@@ -48,6 +48,6 @@ async def read_slice(
 
 
 def _is_last_page(size: int, skip: int, top: int | None) -> bool:
-    if size == 0 and skip:  # An empty page does not show where the rows ended.
+    if size == 0 and skip:  # The total cannot be derived from an empty page.
         return False
     return top is None or size < top

@@ -63,7 +63,7 @@ class JsonWriter:
 
     @property
     def is_full(self) -> bool:
-        """Whether the buffer has enough for a chunk."""
+        """Whether the buffer holds enough data to send a chunk."""
         return len(self._buffer) >= CHUNK_BYTES
 
     def add_fields(self, fields: Mapping[str, Any]) -> None:
@@ -93,7 +93,7 @@ class JsonWriter:
         self._needs_comma = True
 
     def take(self) -> bytes:
-        """Return and empty the buffer."""
+        """Return the buffer's contents and clear it."""
         chunk, self._buffer = bytes(self._buffer), bytearray()
         return chunk
 

@@ -12,7 +12,7 @@ _OPEN = ConfigDict(extra="allow")
 
 @with_config(_OPEN)
 class FeedFields(TypedDict, total=False):
-    """The values that a change sets. Each replaces the previous value entirely, and the others stay as they are."""
+    """The fields set by a change. Each value fully replaces the previous one, and omitted fields are unchanged."""
 
     type: Annotated[str, Field(description="an event's type")]
     body: Annotated[Json, Field(description="an event's body")]
@@ -27,7 +27,7 @@ class FeedFields(TypedDict, total=False):
 
 
 class FeedDifference(TypedDict):
-    """A changed field, for display. `before` is present only if the server had the earlier value at hand."""
+    """A changed field, for display. `before` is present only if the earlier value was readily available."""
 
     field: str
     before: NotRequired[Any]
@@ -44,7 +44,7 @@ class FeedCall(TypedDict):
 
 @with_config(_OPEN)
 class FeedEntry(TypedDict):
-    """A change to the item that `stream` and `subject` identify together."""
+    """A change to one item, which is identified by `stream` and `subject`."""
 
     stream: Annotated[str, Field(description="`TENANT/KIND/ID`; for an event, the last part is its `session_id`")]
     version: Annotated[int, Field(description="the fact's number in its stream, from 0")]

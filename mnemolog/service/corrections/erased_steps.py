@@ -29,9 +29,9 @@ from mnemolog.service.ports import Ports
 
 
 async def store_erased_step_notes(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
-    """Store a note for each tool call that this erasure would leave no trace of, unless its question is erased too.
+    """Store a note for each tool call that would be erased completely, unless its question is erased too.
 
-    A rejected note is ignored, because nothing may stop an erasure.
+    A rejected note is ignored, because it must not block the erasure.
     """
     steps: dict[Filter, list[MessageRow]] = defaultdict(list)
     for row in await process_rows(erased, partial(_select_steps, erased)):
@@ -49,7 +49,7 @@ def _select_steps(rows: Sequence[MessageRow]) -> list[MessageRow]:
 
 
 async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) -> list[MessageRow]:
-    """Return a conversation's messages, starting at the earliest question that these tool steps belong to."""
+    """Return a conversation's messages, starting at the earliest turn that contains one of these tool steps."""
     oldest = min(steps, key=lambda row: row["number"])
     named = await ports.provenance.read_messages(tenant, {row["question"] for row in steps if "question" in row})
     starts = [row for row in named if make_filter(row) == make_filter(oldest)]
@@ -72,7 +72,7 @@ def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Itera
     """Yield placeholder notes for a turn's erased tool calls. Calls whose result is kept do not need one."""
     counts = Counter[str]()
     for reply, _, result in pair_steps(turn):
-        # A note names its call by the reply's id, and by the call's index within that reply.
+        # A note identifies its call by the reply's id and the call's index within that reply.
         place = counts[reply["id"]]
         counts[reply["id"]] += 1
 

@@ -28,7 +28,7 @@ _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
 """Matches a JSON escape, including the extra backslashes of nested JSON strings."""
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
-"""A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
+"""Matches a space next to a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
 """Where to split a long text. A split between two letters cannot affect its layout."""
 _ASCII_SIGNS = bytes(code for code in range(128) if not chr(code).isalnum())
@@ -40,7 +40,7 @@ class Phrase:
     """A text to look for."""
 
     def __init__(self, text: str) -> None:
-        # How JSON would spell the phrase, once and twice encoded, without the enclosing quotes.
+        # The phrase after one and two rounds of JSON encoding, without the enclosing quotes.
         escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
         escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
 
@@ -96,9 +96,9 @@ def _keep_ascii_letters(text: str) -> bytes:
 
 
 def _list_readings(text: str) -> set[str]:
-    """Return the possible readings of a text with its layout removed.
+    """Return the possible normalized forms of a text, with its layout removed.
 
-    A hyphen at the end of a line may belong to its word or only break it.
+    A hyphen at the end of a line may be part of the word, or may just mark a line break.
     """
     variants = {text}
     if "\n" in text or "\r" in text:

@@ -52,7 +52,7 @@ _THOROUGH_WORDS = 2_000
 _WORDS_PER_STEP = 200
 _VALUES_PER_STEP = 500
 
-# The sample used to find a user's common words: the number of messages, and how much of each.
+# How many messages to sample for a user's common words, and how much of each message to read.
 _COUNTED_MESSAGES = 300
 _COUNTED_CHARACTERS = 5_000
 
@@ -205,7 +205,7 @@ class MessageText:
 async def read_claims(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Claim]:
     """Return the claims of a text of any length, as `iterate_claims` finds them.
 
-    Greetings and thanks are excluded, because returning them reveals nothing about the user.
+    Greetings and thanks are excluded, because repeating them reveals nothing about the user.
     """
     await asyncio.sleep(0)
     current = await process_text(len(current_text), partial(parse_current_text, current_text))

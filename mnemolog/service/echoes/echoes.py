@@ -147,7 +147,7 @@ class EchoFinder:
     async def add_memory(self, row: MemoryRow, texts: Mapping[int, str], remaining_text: str = "") -> None:
         """Add the versions of a memory, with their texts, to the sources.
 
-        An answer that only repeats what is also in `remaining_text` is not an echo.
+        An answer is not an echo if everything that it repeats is also in `remaining_text`.
         """
         by_text = {
             text: frozenset(await read_claims(text, current_text=remaining_text)) for text in set(texts.values())

@@ -32,7 +32,7 @@ MESSAGE_VERSION = 1
 """Messages are immutable, so this is their only version."""
 _PLAIN_TURN_ROWS = 3
 """The size of a turn's first page. Most turns have no steps, so this is enough to reach the next question."""
-_MILLISECOND = 1_000  # in µs; an id's timestamp is rounded down to this
+_MILLISECOND = 1_000  # the resolution of the timestamps in ids, in µs
 ALL_TIMES = range(1 << 62)
 
 
@@ -63,7 +63,10 @@ class _TurnKey(NamedTuple):
 
 
 class _Orphan(NamedTuple):
-    """An answer whose prompt contained texts that are now erased. All were written by `written_at` (µs)."""
+    """An answer whose prompt contained texts that are now erased.
+
+    None of these texts is newer than `written_at` (µs).
+    """
 
     answer: MessageRow
     written_at: int
@@ -149,7 +152,7 @@ class Readers:
         self._turns: dict[_TurnKey, list[MessageRow]] = {}
         """The replies of each turn that was given a source."""
         self._followed: dict[str, set[Claim]] = defaultdict(set)
-        """For each message, the claims that were already searched for in later messages."""
+        """For each message, the claims that we have already searched for in the messages after it."""
         self._compared_since: dict[Filter, dict[Claim, int]] = defaultdict(dict)
         """For each conversation and claim, the timestamp from which all messages were compared with the claim."""
 
@@ -333,7 +336,7 @@ class Readers:
                 history.distant.add(claim)
 
     async def _list_orphans(self, user: str, sources: Collection[Source]) -> list[Reading]:
-        """Pair each answer whose prompt contained erased text with the claims that this text may have repeated."""
+        """Find answers whose prompts contained erased text, each with the claims that the text may have repeated."""
         orphans = await self._find_orphans(user, since=min(source.row["created"] for source in sources))
 
         # Go through the erased texts from oldest to newest, accumulating the sources that each may have repeated.
@@ -384,7 +387,10 @@ def _group_originals(sources: Collection[Source]) -> dict[str, list[Source]]:
 
 
 def _date_given(answer: MessageRow) -> dict[str, int]:
-    """Return an upper bound on when each recalled text was written (µs). An id only dates the first version."""
+    """Return an upper bound on when each recalled text was written (µs).
+
+    An id's timestamp only applies to the first version.
+    """
     return {
         given["id"]: time_in(given["id"]) + _MILLISECOND if given["version"] == 1 else answer["created"]
         for given in answer.get("given", ())

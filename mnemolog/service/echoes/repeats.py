@@ -1,4 +1,4 @@
-"""Detect whether an answer repeats a claim, by looking for shared words that are too rare to be chance.
+"""Detect whether an answer repeats a claim, by looking for shared words that are too rare to be a coincidence.
 
 Each shared word is weighted by how much rarer it is than common words. Adjacent words score more, as does covering a
 large part of the claim. Longer texts are more likely to share a word by chance, so the logarithms of both lengths are
@@ -46,7 +46,7 @@ _ANSWERED_SHARE = 0.6
 _LEAST_SHARE = 0.3
 """An answer that covers less of a claim is about something else. "True." does not confirm "debug = True"."""
 _MAX_SHARE_WEIGHT = 3.25
-"""The cap on a word's weight in a share, so that a long number counts no more than a rare name."""
+"""The maximum weight of a word when measuring overlap, so that a long number counts no more than a rare name."""
 _QUESTION_SAMPLE = 300
 """How many characters of the question are used to check whether a language's word list applies."""
 _CLOSING_SENTENCES = 3
@@ -85,7 +85,7 @@ class Claim(NamedTuple):
 
 
 class Match(NamedTuple):
-    """The `words` that an answer shares with a claim. A higher `score` means that they are less likely to be chance.
+    """The `words` that an answer shares with a claim. A higher `score` makes a coincidence less likely.
 
     The score must exceed the usual thresholds by `margin`. A match with `lacks_list` relies on words of unknown rarity,
     and is never an echo.
@@ -126,7 +126,7 @@ def list_claims(text: str, *, by_assistant: bool = False, current_text: str = ""
 def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = False) -> Iterator[Claim]:
     """Yield the claims in a memory or message.
 
-    A user's claim is sized by its own sentence, and an assistant's by the whole text.
+    A claim's size is that of its sentence for a user, and that of the whole text for an assistant.
 
     Sentences that are in the `current` text are skipped, and its words are not evidence on their own.
     """
@@ -285,7 +285,7 @@ class ParsedAnswer:
         return _find_closing_start(sentence.words for sentence in self.sentences)
 
     def _score_sentences(self, claim: Claim, source: Sentence, word_counts: WordCounts, chunks: int) -> Iterator[Match]:
-        """Yield the matches based on the answer's own words. `source` is the claim's sentence."""
+        """Yield the matches based on words that are not from the question. `source` is the claim's sentence."""
         matches = self._weigh_sentences(claim, word_counts, self.language, chunks)
         if matches and (language := self._choose_language(source)) != self.language:
             matches = self._weigh_sentences(claim, word_counts, language, chunks)

@@ -49,7 +49,7 @@ _CLEAR_ODDS = 6
 _NAME_LETTERS = 4
 """A shared word of this length may be a repeated name, so it says nothing about the language."""
 _UNLISTED_SCRIPT_SHARE = 1 / 3
-"""A sentence is in an unlisted script if more than this share of its letters are."""
+"""A sentence counts as unlisted if more than this fraction of its letters are in an unlisted script."""
 _SAMPLED_CHARACTERS = 1_000
 """How much of the start of a text is used to judge its language or script."""
 _LETTER_WEIGHT = 0.4
@@ -62,7 +62,7 @@ Shorter runs must match fully.
 
 
 def has_listed_script(word: str) -> bool:
-    """Return whether any word list uses a word's script. Thai, Telugu and Amharic have none, for example."""
+    """Return whether any word list uses a word's script. For example, there is no list for Thai, Telugu or Amharic."""
     return word[0].isascii() or _name_script(word[0]) in _collect_listed_scripts()
 
 
@@ -117,7 +117,7 @@ class Sentence:
 
     @cached_property
     def figures(self) -> set[str]:
-        """The numbers, as `find_figures` spells them."""
+        """The numbers in the sentence, as returned by `find_figures`."""
         return find_figures(self.text)
 
     @cached_property

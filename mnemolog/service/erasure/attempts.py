@@ -27,7 +27,7 @@ from mnemolog.service.erasure.recording import limit_things
 
 
 class Status(Enum):
-    """The result of an attempt. If an erasure waits for several things, the first of them here is its status."""
+    """The result of an attempt. If several statuses apply, the one listed first is used."""
 
     WAITING_FOR_VIEWS = auto()
     """The views lag behind the routers, so forwarded records may have been missed. Retry at once."""
@@ -82,7 +82,7 @@ class ErasureAttempts:
             counts |= Counter(records.count())
             things += late_records.list_things(ctx.tenant)
 
-        # 3. Close the erasure, if nothing is on hold or still to come.
+        # 3. Close the erasure, unless some data is on hold or has yet to arrive.
         if unforwarded or held_records:
             status = Status.WAITING_FOR_INBOX if unforwarded else Status.ON_HOLD
             return Progress(status, counts - Counter(held_records.count()), held_records, unforwarded)

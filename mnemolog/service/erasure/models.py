@@ -8,10 +8,10 @@ from mnemolog.service.models import ResultModel
 class ErasureCounts(ResultModel):
     """The amount of data in an erasure.
 
-    `agents` counts the agents with data about the user. `sessions` counts those outside the erased spaces, and `events`
-    those in other users' sessions.
+    `agents` counts the agents with data about the user. `sessions` counts the sessions outside the erased spaces, and
+    `events` counts the events in other users' sessions.
 
-    A person's erasure also counts their named sessions, and the events in those.
+    A person's erasure also counts their named sessions, and the events in those sessions.
     """
 
     agents: int = 0

@@ -107,7 +107,7 @@ class ErasureRecorder:
     async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
         """Record a pending backlog, and return the id of this call's open erasure, or None.
 
-        A retry reuses the first call's erasure, so it spares records that arrived after that call.
+        A retry reuses the first call's erasure, so it does not erase records that arrived after that call.
         """
         if self._backlogs.has_inbox and ctx.idempotency_key is not None:
             earlier_request = await self._finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))

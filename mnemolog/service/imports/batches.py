@@ -1,7 +1,7 @@
 """Group the writes of an import into commands.
 
 A command has one target, such as an agent's data about the user, and each command is a round trip. So writes are
-grouped by target, even if the export alternates between agents. Two orders are preserved:
+grouped by target, even if the export alternates between agents. Two ordering rules apply:
 
 1. The writes of one target stay in order.
 2. A record is stored before any answer that was given that record. Otherwise, an interrupted import would leave the

@@ -2,7 +2,7 @@
 
 1. A directory maps a fingerprint to the related ids. It holds no texts and no state: a planner reads the rows, and so
    sees changes and erasures.
-2. It is cached briefly after a part. The next part reads only the rows stored since, by any gateway.
+2. It is cached briefly after each part. The next part only reads the rows that any gateway has stored since then.
 
 A *fingerprint* consists of the bits that an exported id shares with its local id (`ids.py`). A *part* is the portion of
 an export that is sent in one request.
@@ -126,7 +126,10 @@ class Directories:
 
     @contextmanager
     def use(self, finder: RecordFinder, tenant: str, user: str) -> Iterator[Directory]:
-        """Lend a user's directory for one part, then cache it. Concurrent imports get separate directories."""
+        """Provide a user's directory while one part is imported, then cache it.
+
+        Concurrent imports get separate directories.
+        """
         person = tenant, user
         directory = self._take(person) or Directory(finder, tenant, user)
         yield directory

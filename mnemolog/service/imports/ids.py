@@ -32,7 +32,7 @@ def get_fingerprint(identifier: str) -> int:
 
 
 def is_imported_undo(undo_id: str) -> bool:
-    """Return whether an undo came with an import. Releases up to 0.6.0 did not record that."""
+    """Return whether an undo was imported. Releases up to 0.6.0 did not record that."""
     return undo_id.startswith(_IMPORTED_VERSION, _VERSION_PLACE)
 
 

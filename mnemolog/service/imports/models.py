@@ -1,4 +1,4 @@
-"""The request, plan and result of a person's import."""
+"""Request, plan and result models for importing a person's data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ Kind = Literal["memories", "messages", "spaces", "sessions", "events"]
 
 
 class ImportRequest(RequestModel):
-    """A user's export, or the next part of one. The data is imported for `user`, whichever user the export names."""
+    """A user's export, or the next part of one.
+
+    The data is imported for `user`, regardless of the user named in the export.
+    """
 
     user: Identifier
     export: PersonExport

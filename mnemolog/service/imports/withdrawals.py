@@ -2,7 +2,7 @@
 
 1. Each undo at the source changes a message only once, so reimporting an earlier export reverses nothing.
 2. Withdrawals and reinstatements made at the destination are kept.
-3. A regeneration has erased the earlier answer at the source. An import erases nothing, so it withdraws that answer.
+3. Regenerating an answer erases the earlier one at the source. Imports never erase, so they withdraw it instead.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class WithdrawalFinder:
         self._changed_ids: dict[str, set[str]] = {}
 
     async def find_change(self, exported: ExportedMessage, stored: MessageRow, ids: OwnerIds) -> Withdrawal | None:
-        """Return the withdrawal or reinstatement that a stored message lacks, if any."""
+        """Return the change that withdraws or reinstates a stored message, if one is needed."""
         if exported.withdrawn == bool(stored.get("withdrawn")):
             return None
 
@@ -41,7 +41,7 @@ class WithdrawalFinder:
             is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in (source_undo, legacy_undo)}
             is_allowed = is_allowed and stored["id"] not in await self._list_changed(legacy_undo)
         else:
-            # Only an imported withdrawal may be taken back (rule 2).
+            # Only an imported withdrawal may be reversed (rule 2).
             is_allowed = exported.undo is not None and await self._is_imported(last_undo, stored)
 
         undo = ids.translate_undo(source_undo)

@@ -3,7 +3,7 @@
 For each sentence that it extracts from a conversation, the model *claims* a source line and one of these kinds:
 
     fact         "The user runs."
-    wish         "The user does not want to be called sir."   It is pinned, and so gets into every prompt.
+    wish         "The user does not want to be called sir."   It is pinned, so it appears in every prompt.
     retraction   "The user asks to forget their salary."
 
 The word-based checks (`extraction.citing`, `extraction.guards`) have already compared the sentence with the transcript,
@@ -28,12 +28,18 @@ from mnemolog.service.learning.stored_memories import StoredMemories
 
 _log = logging.getLogger(__name__)
 WISH_LIMIT = 50
-"""The maximum number of pinned wishes per owner. A context reads 100 pins, which must include the program's own."""
+"""The maximum number of pinned standing instructions per owner.
+
+A context reads only 100 pins, so we must leave room for the program's own.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimChecker:
-    """Checks the claims about one piece. If `pins` is false, wishes are treated as ordinary sentences."""
+    """Checks the model's claims about one piece.
+
+    If `pins` is false, standing instructions count as ordinary sentences.
+    """
 
     reader: ModelReader
     controls: Controls
@@ -66,7 +72,7 @@ class ClaimChecker:
         return sentence
 
     async def _is_confirmed(self, sentence: str, speech: str) -> bool:
-        """Return whether the model confirms a wish or retraction from the text that the user typed."""
+        """Return whether the model confirms a standing instruction or retraction, given only what the user typed."""
         typed = extract_typed(speech, sentence)
         if not typed or not await self.controls.may_pin(self.meter):
             return False
@@ -76,7 +82,10 @@ class ClaimChecker:
 async def limit_wishes(
     stored: StoredMemories, sentences: Sequence[ExtractedSentence], links: Sequence[Link]
 ) -> list[ExtractedSentence]:
-    """Turn any wishes beyond `WISH_LIMIT` into facts. A wish that replaces a pinned one reuses its slot."""
+    """Downgrade standing instructions beyond `WISH_LIMIT` to facts.
+
+    Replacing a pinned one does not add to the count.
+    """
     if all(sentence.kind != "wish" for sentence in sentences):
         return list(sentences)
 

@@ -38,7 +38,7 @@ async def find_forgotten(stored: StoredMemories, comparer: Comparer, retraction:
 
 
 async def _select_orphans(reader: VerdictReader, messages: Sequence[MessageRow]) -> list[MessageRow]:
-    """Return the messages that have lost their memory but are not yet forgotten."""
+    """Return the messages whose memory is gone, but that are not yet marked as forgotten."""
     recorded = await reader.read_recorded(messages)
     orphan_ids = {row["id"] for row, _ in recorded}
 

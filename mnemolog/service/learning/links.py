@@ -38,7 +38,7 @@ class Link(TypedDict, total=False):
     follows: EarlierSentence
     """An earlier sentence in the same piece, used instead of `replaces`."""
     says_less: bool
-    """Whether the repeated text says more, and so stays current."""
+    """Whether the old text is more detailed than the sentence, and so stays current."""
     twins: list[Given | EarlierSentence]
     """Other texts that the sentence outdates."""
     forgets: list[str]
@@ -49,7 +49,7 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
     """Return the link of each sentence, given the matches of its text."""
     links: list[Link] = []
     outdated_before: list[Source] = []
-    merged: list[Source] = []  # the sentences that say less than what they repeat
+    merged: list[Source] = []  # sentences that repeat a more detailed text
     for position, sentence in enumerate(sentences):
         # Don't link to sentences that were merged into a more detailed text, since contradicting one need not outdate
         # that text. If two sentences contradict the same memory, link only the first, since they may be compatible.
@@ -70,7 +70,10 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
 
 
 def _choose_link(repeat: Match | None, outdated: Sequence[Source]) -> Link:
-    """Choose a sentence's link. Prefer a text that it fully repeats, then one that it outdates, then a fuller one."""
+    """Choose a sentence's link.
+
+    Prefer a text that it fully repeats, then one that it outdates, then a more detailed one.
+    """
     if repeat and repeat.relation == "repeats":
         return _make_link(repeat.source, twins=outdated, repeats=True)
     if outdated:
@@ -90,7 +93,8 @@ def _find_repeat(matches: Sequence[Match], kind: Kind, sentences: Sequence[Extra
 def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:
     """Restrict a repeat between different kinds of memory, so that the confirmed one stays current.
 
-    Pasted text that repeats a wish must not end or extend it, and a fact must not hide a new wish.
+    Pasted text that repeats a standing instruction must not cancel or extend it, and a fact must not hide a new
+    instruction.
     """
     old_kind = sentences[match.source].kind if isinstance(match.source, int) else get_kind(match.source)
     if kind == old_kind:

@@ -61,7 +61,7 @@ class Hits(NamedTuple):
         return self.drop_if(lambda row: row["id"] in ids) if ids else self
 
     def drop_unasked(self, ids: Container[str]) -> Hits:
-        """Return the hits without these messages, unless they match the query."""
+        """Return the hits without these messages, but keep any that match the query."""
         kept = [hit for hit in self.messages if hit.source == "match" or hit.message["id"] not in ids]
         return self._replace(messages=kept)
 
@@ -79,7 +79,7 @@ def merge_searches(
 
 
 def _merge_memories(searches: Sequence[QueryHits], request: ContextRequest) -> list[RankedMemory]:
-    """Return the user's memories, best first, and then the shared ones. A sparing context drops weak matches."""
+    """Return the user's memories, best first, and then the shared ones. With `sparing`, weak matches are dropped."""
     gains = [0.0] * len(searches)
     memories = _merge_hits([search.memories for search in searches], gains)
     if request.sparing and request.threshold is None:

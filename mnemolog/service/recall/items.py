@@ -29,7 +29,7 @@ def make_candidates(hits: Hits, corrections: Corrections, searches: Sequence[Que
     for hit in hits.messages:
         messages[hit.source].append(_make_message_line(hit, corrections, found_by.get(get_hit_id(hit), turn)))
 
-    # Wishes never displace other pins. A wish that does not fit can still be found like any other memory.
+    # Standing instructions never displace other pins. One that does not fit can still be found by searching.
     wishes = sorted(filter(_is_wish, reversed(hits.pinned)), key=date_memory, reverse=True)
     return Candidates(
         pinned=[_make_memory_line(row, 0.0, turn) for row in _sort_pins(hits)],
@@ -54,7 +54,7 @@ def _map_queries(searches: Sequence[QueryHits]) -> dict[str, str]:
 
 
 def _sort_pins(hits: Hits) -> list[MemoryRow]:
-    """Return the pins that are not wishes, in priority order: the user's own first, and then by match score."""
+    """Return the pins other than standing instructions, with the user's own first and then by match score."""
     scores = {hit.memory["id"]: hit.score for hit in hits.memories}
     pins = [row for row in hits.pinned if not _is_wish(row)]
     return sorted(pins, key=lambda row: (is_shared(row), -scores.get(row["id"], 0.0)))

@@ -29,12 +29,12 @@ from mnemolog.service.recall.models import ContextRequest
 from mnemolog.service.recall_times import resolve_range
 
 _LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
-"""A context reads one candidate of each kind per `_LINE_TOKENS` of its budget, within these limits."""
+"""Fetch one candidate of each kind for every `_LINE_TOKENS` tokens of the budget, within these limits."""
 _INHERITED_CANDIDATES = 20
 MAX_QUERY_CHARACTERS = 10_000
 _MOST_STATEMENTS = 30
 EARLIER_MESSAGES = 50
-"""How many recent messages are read to find the turns that a turn continues."""
+"""How many recent messages to read when looking for the earlier turns of the current thread."""
 
 
 def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
@@ -67,7 +67,7 @@ async def list_questions(
     queries: StoreQueries, scope: Scope, request: ContextRequest, question: MessageQuestion, now: int
 ) -> list[MessageQuestion]:
     """Return the searches to run for a turn. The first is the main one, and the others each add a few hits."""
-    if request.sparing:  # Search less, since the model still has the earlier turns' contexts.
+    if request.sparing:  # Run fewer searches, since the model still has the earlier turns' contexts.
         return await _list_sparing(queries, scope, request, question)
 
     statements = _count_statements(request)
@@ -106,7 +106,7 @@ async def _list_sparing(
 
 
 def _keep_if_searched(request: ContextRequest, turn: str) -> list[str]:
-    """Return the turn if it should be searched for. Small talk is skipped unless the caller forces a search."""
+    """Return the turn if it needs a search. Small talk is skipped unless the caller forces a search."""
     is_searched = request.threshold == 0 or request.whole or not is_small_talk(turn) or asks_for_overview(turn)
     return [turn] if turn and is_searched else []
 

@@ -1,4 +1,4 @@
-"""Use cases of memory spaces. A space is looked up by tenant and user, so another user's space is not found."""
+"""Use cases for memory spaces. A space is looked up by tenant and user, so another user's space is not found."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SPACE = "memory space"
 
 
 class Spaces(UseCases):
-    """The memory spaces, which contain sessions."""
+    """Manages memory spaces, which contain sessions."""
 
     @use_case()
     async def create(self, ctx: Context, new: space.NewSpace) -> SpaceRow:
@@ -47,7 +47,7 @@ class Spaces(UseCases):
 
     @use_case()
     async def update(self, ctx: Context, identifier: str, change: space.SpaceChange) -> SpaceRow:
-        """Change a memory space. The result has the values of this change, regardless of concurrent writes."""
+        """Change a memory space. The result reflects this change, regardless of concurrent writes."""
         target = await locate_space(self.ports, ctx, identifier)
         before = await self.ports.queries.space(ctx.tenant, target.user, identifier)
         accepted = await self.ports.bus.send(ctx, space.UpdateSpace(target=target, parts=(change,)), SPACE)

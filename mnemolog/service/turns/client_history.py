@@ -39,7 +39,10 @@ from mnemolog.service.turns.models import HeldMessage, HeldState, State
 from mnemolog.service.turns.sync_markers import HistoryMarkers
 
 _SPARE_MESSAGES, _ROWS_FOR_A_MESSAGE = 20, 10
-"""Limits for reading each end of a conversation: spare messages beyond twice the history, and rows per message."""
+"""Read limits for each end of a conversation.
+
+These are the number of extra messages beyond twice the history's length, and the number of rows per message.
+"""
 _END_BYTES = 16 << 20  # the maximum to read from each end
 
 
@@ -117,7 +120,7 @@ class ClientHistory:
         return [row for row, state in zip(self.matches, self.states, strict=True) if row and state in states]
 
     def hide_extended_answers(self) -> None:
-        """Mark an unknown answer as gone if it contains a withdrawn answer to the same question.
+        """Set an unmatched answer's state to "gone" if its text includes a withdrawn answer to the same question.
 
         A program may extend an answer, or join it with its continuation, so that it no longer matches exactly.
         """
@@ -147,7 +150,7 @@ class ClientHistory:
                 self.states[place] = "gone"
 
     async def _follow_branch(self) -> None:
-        """Abandon what the history has left behind, and reinstate an abandoned branch to which it has returned."""
+        """Abandon the branch that the client has left, and reinstate any abandoned branch that it has returned to."""
         returned = [
             row
             for message, row, state in zip(self._messages, self.matches, self.states, strict=True)
@@ -230,10 +233,7 @@ class ClientHistory:
         return bool(known_places) and known_places[-1] < place
 
     def _list_expirable_ids(self, place: int) -> list[str]:
-        """Return the ids to check to see whether a message is gone because it expired.
-
-        The list is empty if it was removed.
-        """
+        """Return the ids that must have expired for a message to count as expired. Return [] if it was removed."""
         cause = self._hidden_by.get(place, place)
         return [] if self.matches[cause] else self._markers.list_expirable_ids(cause)
 
@@ -255,7 +255,7 @@ class ClientHistory:
         self._hide_unknown_replies()
 
     async def _read_end(self, *, newest_first: bool) -> list[MessageRow]:
-        """Return the messages at one end of the conversation, outermost first. A longer history reads more."""
+        """Return the messages at one end of the conversation, outermost first. More are read for a longer history."""
         wanted = 2 * len(self._messages) + _SPARE_MESSAGES
         rows: list[MessageRow] = []
         spoken_count = size = 0
@@ -269,7 +269,7 @@ class ClientHistory:
         return rows
 
     def _hide_unknown_replies(self) -> None:
-        """Mark unknown replies as gone if their question is gone, and unknown steps if their answer is."""
+        """Propagate the "gone" state from questions to their unmatched replies, and from answers to unmatched steps."""
         starts = [place for place, message in enumerate(self._messages) if _is_question(message)]
         for start, stop in zip([0, *starts], [*starts, len(self._messages)], strict=True):  # turn by turn
             gone_places = [place for place in range(start, stop) if self.states[place] == "gone"]
@@ -360,7 +360,7 @@ def _drop_key(ctx: Context) -> Context:
 
 @contextmanager
 def tolerate_spent_branches() -> Iterator[None]:
-    """Let a chat continue when its messages have been withdrawn and reinstated too many times."""
+    """Suppress the error for messages that were withdrawn and reinstated too often, so that the chat can continue."""
     try:
         yield
     except ServiceError as error:

@@ -1,4 +1,4 @@
-"""Cache which steps of a long turn are live, so that the check of each new step need not read them all again.
+"""Cache which steps of a long turn are live, to avoid rereading them all when checking each new step.
 
 A step can only be withdrawn or erased without its question by a fact in its conversation. A new message's version
 counts all such facts, while its number only counts messages. If the difference between the two is unchanged, nothing

@@ -1,7 +1,7 @@
-"""Turn the entries that `window.py` has chosen into a prompt's lines, with labels before the questions.
+"""Convert the entries chosen by `window.py` to prompt lines, adding labels before the questions.
 
-A label looks like `[2026-03-01] [from Odile]`. The date appears after a pause, and the name if there are several
-speakers.
+A label looks like `[2026-03-01] [from Odile]`. The date is shown after a pause, and the name is shown if there are
+several speakers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Shorten texts to a number of tokens. A long text keeps its two ends."""
+"""Shorten texts to a token limit, keeping the start and end of each."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
-"""The most characters that `estimate_tokens` can count as one token."""
+"""The maximum number of characters that `estimate_tokens` can count as one token."""
 _DIGIT_GROUP = re.compile("[0-9]{2,3}")
 """Matches the digit groups that `estimate_tokens` counts as one token."""
 _MOST_CACHED_COUNTS = 50_000
@@ -33,7 +33,7 @@ def count_tokens(text: str, limit: int) -> int:
 
 
 def cut_text(text: str, tokens: int) -> str:
-    """Return the text if it fits, or else its two ends with a placeholder between them."""
+    """Return the text if it fits, or else its start and end with a placeholder between them."""
     length = min(len(text), max(tokens, 0) * _MOST_TOKEN_CHARACTERS)
     while True:
         candidate = keep_ends(text, length)
@@ -44,7 +44,7 @@ def cut_text(text: str, tokens: int) -> str:
 
 
 def keep_ends(text: str, length: int) -> str:
-    """Shorten a text that exceeds `length` characters by keeping only its two ends."""
+    """Shorten a text that exceeds `length` characters by keeping only its start and end."""
     if len(text) <= length:
         return text
     half = length // 2

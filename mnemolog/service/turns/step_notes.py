@@ -1,6 +1,6 @@
-"""Record the context under which each step of a relayed turn was written, without storing the step.
+"""Record which context was used for each step of a relayed turn, without storing the step itself.
 
-A reply that calls tools leaves a note with the calls' ids, for the plan of an undo, and a digest of the context. Signed
+A reply that calls tools leaves a note with a digest of the context and the calls' ids, which undo plans need. Signed
 thinking is valid only under the digest of its own step. A step without a note inherits the previous step's digest.
 """
 

@@ -1,9 +1,9 @@
-"""Store the steps of a turn idempotently: replies with calls, and results.
+"""Store a turn's steps (tool calls and their results) idempotently.
 
 A step's key part (see `replies.py`) combines its role, its call ids, and the number of earlier steps that share both.
 `turn.run` stores its replies with calls through `moves.py` instead.
 
-A step of a long turn reads only the last replies, and leaves it to the sequencer to recognize a retry. The whole turn
+In a long turn, we only read the last replies, and rely on the sequencer to recognize a retry. The whole turn
 is read only for a retry, or if the calls lack unique ids.
 """
 
@@ -175,7 +175,7 @@ class StepWriter:
         return step
 
     async def _follows_answer(self, step_id: str, answer_part: str) -> bool:
-        """Return whether this call's idempotency key has stored its answer before a step."""
+        """Return whether an answer was stored with this call's idempotency key before the given step."""
         if self._ctx.idempotency_key is None:
             return False
         step = await self._ports.queries.message(self._ctx.tenant, step_id)
@@ -252,7 +252,7 @@ class StepWriter:
 
 
 def _check_result_keys(results: Mapping[str, str], calls: Sequence[Call]) -> None:
-    """Raise ServiceError if the turn has calls, and a result names none of them."""
+    """Raise ServiceError if the turn has calls, but a result does not match any of them."""
     keys = dict.fromkeys(call.key for call in calls)
     if calls and (unknown := results.keys() - keys):
         detail = f"this turn has no call {min(unknown)!r}; its last calls are {', '.join([*keys][-10:])}"

@@ -82,7 +82,7 @@ class HistoryMarkers:
 
     async def store_missing(self, wanted: Mapping[int, SyncMarker]) -> None:
         """Store the wanted markers, skipping those that are already recorded."""
-        # The owner's newest notes usually belong to this conversation, so one read saves most of the look-ups.
+        # The owner's newest notes usually belong to this conversation, so reading them avoids most of the look-ups.
         newest = replace(self._chat, group=SYNC_MARKERS, newest_first=True)
         recent: dict[str, list[SyncMarker]] = {}
         for note in await self._ports.queries.messages(self._ctx.tenant, newest, 0, len(wanted)):
