@@ -33,7 +33,7 @@ class Links:
         self._clock = clock
 
     def link(self, url: str, tenant: str = DEFAULT) -> str:
-        """Create a sign-in link for a tenant, and delete expired ones. Raises Unavailable if that cannot be written."""
+        """Create a sign-in link for a tenant, and delete expired ones. Raises Unavailable if the write fails."""
         code = secrets.token_urlsafe(32)
         try:
             make_private_folder(self._folder)

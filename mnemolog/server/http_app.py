@@ -42,7 +42,7 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
     integrity: ReadIntegrity | None = None,
     feed_log: Facts | None = None,
 ) -> ASGIApp:
-    """Return the app with all routes. `feed_log` is an open log that all requests for the change feed share."""
+    """Return the app with all routes. `feed_log` is an open log shared by all change feed requests."""
     settings = backend.settings
     store = backend.store
     partitions = backend.deployment.partitions

@@ -1,1 +1,1 @@
-"""Run retention: nightly deletions, the erasure of people and tenants, and the usage log."""
+"""Background retention jobs: nightly deletions, erasing people and tenants, and maintaining the usage log."""

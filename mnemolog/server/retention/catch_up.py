@@ -12,7 +12,7 @@ from mnemolog.workers.retention.sweeper import Propose
 
 _POLL_SECONDS = 0.002
 _LOOKUP_SECONDS = 1.0
-"""How long to wait to learn whether anything is due. This normally takes milliseconds."""
+"""The timeout for finding out whether anything is due. This normally takes milliseconds."""
 
 
 class CatchUp:
