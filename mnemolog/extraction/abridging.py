@@ -2,7 +2,7 @@
 
 Nothing is learned from an answer, but it gives context for the user's reply. Replies usually refer to the end of the
 answer or to an option ("the second one"), so we keep the end and an outline of the rest. A short reply such as "OK, do
-that" could refer to anything, so it keeps the whole answer.
+that" could refer to anything, so in that case we keep the whole answer.
 """
 
 from __future__ import annotations

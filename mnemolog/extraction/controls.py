@@ -3,10 +3,10 @@
 1. A model that passes the hard questions is *trusted*. It can override the word-based checks, is shown less similar
    memories, and may retire several memories for one change.
 2. Other models must pass the easy questions, and can only retire a memory that is similar to the new sentence.
-3. A model that never detects a change would pass both sets. To pin wishes, it must also distinguish them from one-off
-   requests and recognise a retraction, so that wishes can be removed again.
+3. A model that never detects a change would pass both sets. To pin standing instructions, it must also distinguish them
+   from one-off requests and recognise a retraction, so that they can be removed later.
 
-Each set is asked when it is first needed, and then at most once an hour.
+Each set of questions is asked when it is first needed, and then at most once an hour.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _REQUESTS = (
 )
 """Test cases for telling standing requests from one-off ones."""
 _TAKEN_BACK = "The user wants no jokes in answers.", "The user allows jokes again."
-"""A wish, and a sentence that the model must recognise as retracting it."""
+"""A standing instruction and its retraction. The model must recognise that the second cancels the first."""
 
 
 class Controls:
@@ -66,7 +66,7 @@ class Controls:
         return await self._ask_once((question, is_close), partial(self._keeps_pairs, question, pairs, meter))
 
     async def may_pin(self, meter: Meter) -> bool:
-        """Return whether the model may confirm wishes and retractions."""
+        """Return whether the model may confirm standing instructions and retractions."""
         return await self.is_trusted(meter) and await self._ask_once("wishes", partial(self._knows_wishes, meter))
 
     async def _ask_once(self, key: Hashable, ask: Callable[[], Awaitable[bool]]) -> bool:

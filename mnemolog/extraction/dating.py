@@ -1,4 +1,4 @@
-"""Decide which lines the model sees with their date, and detect invented dates in its sentences.
+"""Decide which lines are shown to the model with a date, and detect invented dates in its output.
 
 Small models copy a line's date into the memory, so "I cycle to work" becomes "cycles to work on March 5, 2025". English
 lines therefore only include a date if they mention a relative time. Lines in other languages always do.
@@ -29,7 +29,7 @@ _RELATIVE_TIME = re.compile(
     r"|\d\d?(?:st|nd|rd|th)|\d\d?/\d\d?)\b",
     re.IGNORECASE,
 )
-"""A time that depends on when it was said: "tomorrow", "Friday", "Oct", "in two weeks", "3rd" or "4/5".
+"""Matches a relative time, such as "tomorrow", "Friday", "Oct", "in two weeks", "3rd" or "4/5".
 
 Short names must be capitalised, so that "sat" and "sun" do not match.
 """

@@ -44,7 +44,7 @@ async def measure_similarities(
     if vectors is None:
         return None
 
-    # A row for each sentence. The columns are the unrelated texts, and then `texts`.
+    # There is one row per sentence. The columns are the unrelated texts, followed by `texts`.
     matrix = np.asarray(vectors)
     cosines = matrix[: len(sentences)] @ matrix[len(sentences) :].T
     baseline = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
