@@ -125,7 +125,7 @@ class JsonFormatter(logging.Formatter):
     """One JSON object per line: time, level, logger, message, and ids."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return a record as one line."""
+        """Format a record as a single line of JSON."""
         line: dict[str, object] = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),

@@ -189,7 +189,7 @@ class Metrics:
         self.chat_added.observe(added_seconds)
 
     def record_cache_marking(self, result: str) -> None:
-        """Count a chat completion by whether its history has a cache breakpoint."""
+        """Count a chat completion, labelled by whether its history has a cache breakpoint."""
         self.chat_cache_marks.labels(result).inc()
 
     def record_response(self, method: str, route: str, status: int, seconds: float) -> None:
@@ -199,7 +199,7 @@ class Metrics:
         latency.observe(seconds)
 
     def _get_route_metrics(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
-        """Return a route's cached metrics, because looking up labels costs more than counting."""
+        """Return a route's cached metrics, because the label lookup is slower than the increment."""
         route_metrics = self._routes.get((method, route, status))
         if route_metrics is None:
             route_metrics = self.requests.labels(method, route, str(status)), self.latency.labels(method, route)
@@ -239,7 +239,7 @@ def kind_of(record: CommandRecord) -> str:
 
 
 def result_of(outcome: OutcomeRecord) -> str:
-    """Return the result of a command in one word."""
+    """Return a one-word label for a command's result."""
     if is_rejection(outcome):
         return "rejected"
     return "repeated" if is_repeat(outcome) else "accepted"
