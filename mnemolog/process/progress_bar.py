@@ -1,4 +1,4 @@
-"""Show progress as a bar in a terminal, or as a line every few seconds in a pipe."""
+"""Show a progress bar in a terminal, or print a line every few seconds if the output is piped."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class ProgressBar:
     """Shows a progress line on stderr for each step. It is cheap to call `update` often."""
 
     def __init__(self, *, terminal_only: bool = False, at_once: bool = False) -> None:
-        """In a pipe, nothing is printed for the first few seconds, so short tasks are silent.
+        """If the output is piped, nothing is printed for the first few seconds, so short tasks are silent.
 
         - `terminal_only` is for scheduled jobs, whose standard error should contain only failures.
         - `at_once` skips the initial delay, for tasks that are usually long.

@@ -84,7 +84,7 @@ class ServerProcess:
         self._log.close()
 
     def stop(self) -> int:
-        """Stop the server; return its exit code."""
+        """Stop the server and return its exit code."""
         self._process.terminate()
         code = self._process.wait()
         self._log.close()

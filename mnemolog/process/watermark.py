@@ -37,7 +37,7 @@ class Watermark:
             self._value = -1
 
     async def wait_for(self, target: int, seconds: float) -> bool:
-        """Wait until the value reaches `target`; return False after a timeout of `seconds`."""
+        """Wait until the value reaches `target`. Return False if that takes longer than `seconds`."""
         loop = asyncio.get_running_loop()
         with self._lock:
             if self._value >= target:
