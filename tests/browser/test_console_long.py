@@ -219,7 +219,7 @@ TEXTS = {
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark", "forced"])
-def test_each_screen_fits_a_phone(browser: Chromium, house: House, scheme: str) -> None:
+def test_screens_fit_a_phone_width_without_horizontal_scrolling(browser: Chromium, house: House, scheme: str) -> None:
     """Nothing scrolls sideways at 320 pixels, and all text stays readable."""
     agent = house.agent("support-bot")
     made = [wrote(agent, "POST", "/memories", user=name, text=text)["id"] for name, text in TEXTS.items()]

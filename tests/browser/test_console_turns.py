@@ -86,7 +86,7 @@ def test_answers_appear_under_their_questions_and_unanswered_questions_are_pendi
     assert read_texts(tab, ".earlier a") == ["First?"]  # Excludes the later answer and the pending question.
 
 
-def test_pending_question_is_accepted_by_a_later_message(tab, memory):
+def test_a_question_is_no_longer_shown_as_pending_once_a_later_message_accepts_it(tab, memory):
     chat = memory.conversation("interrupted", user="bea")
     chat.add("user", "Interrupted?", metadata={"mnemolog.pending": "a"})
     chat.add("user", "Stopped?", metadata={"mnemolog.pending": "b", "mnemolog.accepts": "a"})
@@ -105,7 +105,7 @@ def test_the_explanation_shows_the_start_and_end_of_a_long_chat(tab, memory):
     assert read_texts(tab, ".earlier a") == texts[:2] + texts[-10:]
 
 
-def test_trial_question_shows_its_context_without_storing_the_query(tab, house, memory):
+def test_try_a_question_shows_the_context_without_storing_the_query(tab, house, memory):
     memory.add(f"Dora is allergic to peanuts. {MARKUP}", user="dora")
     memory.conversation("dinner", user="dora").add("user", "I had peanuts in a satay once.")
     question = "Is Dora allergic to peanuts in a satay, quokkaberry?"

@@ -1,4 +1,4 @@
-"""Direct edits to the database are detected, never served, and reported."""
+"""A memory that was edited directly in the database is not served, and the console reports it."""
 
 from __future__ import annotations
 

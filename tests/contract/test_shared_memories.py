@@ -1,4 +1,4 @@
-"""Every entry point passes shared memories to its model and records their use, without extra options."""
+"""Each entry point for turns passes shared memories to its model and records their use, without extra options."""
 
 from contextlib import closing
 from importlib import import_module

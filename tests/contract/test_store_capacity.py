@@ -119,7 +119,7 @@ def test_the_last_measurement_is_used_while_the_server_hangs(start, monkeypatch)
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("start")
-def test_in_a_cluster_the_fullest_node_counts():
+def test_cluster_capacity_is_determined_by_the_fullest_node():
     with run_cluster() as url, Redis.from_url(url) as first:
         slots = first.execute_command("CLUSTER", "SLOTS")
         port = next(node[1] for low, high, node in slots if low <= key_slot(b"p0") <= high)
@@ -181,7 +181,7 @@ def test_kvrocks_is_limited_by_half_of_the_disk_that_it_can_use(start):
 
 
 @pytest.mark.parametrize(("limit", "is_cached"), [("4gb", True), ("1gb", False)])
-def test_a_measurement_is_cached_for_long_only_if_there_is_ample_room(start, monkeypatch, limit, is_cached):
+def test_free_space_is_cached_for_longer_only_when_there_is_plenty_of_it(start, monkeypatch, limit, is_cached):
     monkeypatch.setattr(capacity_module, "_AMPLE_CACHE_SECONDS", 60)
     server = start("--maxmemory", limit)
 

@@ -80,7 +80,7 @@ async def test_partitions_do_not_see_each_other(corner: Corner) -> None:
 
 
 async def every_call(store: RedisStore) -> None:
-    """Call every store method on partitions 5 and 6."""
+    """Apply batches, and read rows, pages, counts and checkpoints, on partitions 5 and 6."""
     for p in (5, 6):
         store.expect(p, 0)
         ops: list[Op] = [

@@ -1,4 +1,4 @@
-"""Turn behaviour at every entry point, checked through the model's requests and what other chats recall.
+"""Turn behaviour for each driver, checked through the model's requests and what other chats recall.
 
 `tools/turn_table.py` makes the manual's table from this file: each test's docstring is a row, and each driver a column.
 """

@@ -1,4 +1,4 @@
-"""Guarantee 10: all bad input gets a clear 4xx in its API's error format, and nothing is stored.
+"""Guarantee 10: bad input gets a clear 4xx in its API's error format, and nothing is stored.
 
 `Http` checks every response with `wire.check`: it must be a non-empty JSON object, not a redirect, and on `/api/v2` not
 a status that the SDK retries. Invalid values are derived from the server's OpenAPI document.

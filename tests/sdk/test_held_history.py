@@ -92,7 +92,7 @@ def test_erasure_is_detected_when_a_history_is_synced_out_of_order(talk):
 
 
 @pytest.mark.parametrize("metadata", [None, {"mnemolog.ref": "Tea?"}])
-def test_read_only_sync_writes_missing_receipts_only_once(ann, talk, metadata):
+def test_repeating_a_read_only_sync_writes_no_further_receipts(ann, talk, metadata):
     """The question is matched either by ref or by text, as in threads stored by 0.3.0."""
     answer = talk.begin_turn("Tea?", metadata=metadata).finish("Green.")
     history = hold("Tea?", "Green.")
@@ -156,7 +156,7 @@ def test_an_undo_also_applies_to_a_branch_abandoned_earlier(ann, talk):
     assert list_live_texts(talk) == []
 
 
-def test_without_refs_texts_are_matched_in_order(ann, talk):
+def test_messages_without_refs_are_matched_by_text_and_order(ann, talk):
     added = talk.add_many(hold("Yes", "Fine.", "My account is XX6666.", "Noted.", "Yes", "Good.", refs=False))
     ann.undo(conversation="chat", since=added[2].created, until=added[3].created).apply()
     history = hold(

@@ -32,7 +32,7 @@ CONDITIONS: tuple[dict[str, Any] | None, ...] = (
 
 
 async def program(memory: AsyncMemory) -> list[Any]:
-    """Call every operation, and return the results without ids and times."""
+    """Call the main operations, and return the results without ids and times."""
     said: list[Any] = []
     entries = [await memory.add(text, user="ann", metadata=metadata) for text, metadata in TEXTS]
     for where in CONDITIONS:

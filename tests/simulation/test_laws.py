@@ -87,7 +87,7 @@ def require_no_breach(breaches):
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_each_example_obeys_the_laws(engine, called, name):
+def test_each_example_story_violates_no_invariant(engine, called, name):
     steps = parse_story(EXAMPLES[name])
     assert steps in engine.outcomes, "a step had nothing to work on"
     require_no_breach(breach for end in range(len(steps)) for breach in engine.outcomes[steps[: end + 1]].breaches)

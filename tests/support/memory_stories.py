@@ -119,7 +119,7 @@ class Remembers:
                 ask(entry.id)
         assert (memory.list(user=user), memory.search("secret", user=user)) == ([], [])
 
-    def test_pages_follow_one_another(self, memory: Any, user: str) -> None:
+    def test_paging_returns_each_memory_once_in_insertion_order(self, memory: Any, user: str) -> None:
         """Pages follow insertion order without duplicates, even during additions."""
         texts = [f"fact {n}" for n in range(7)]
         for text in texts:

@@ -77,7 +77,7 @@ class QdrantCluster:
             node.remove()
 
     def check_replicas(self, app: str, facts: list[Fact]) -> None:
-        """Wait until all replicas have the same points, covering every message except erased ones."""
+        """Wait until all replicas have the same points, with one for each unerased message that has speech."""
         spoken, erased = set(), set()
         for fact in facts:
             if isinstance(fact.payload, MessageAdded) and extract_speech(make_row("", fact.payload, fact.time)):

@@ -25,7 +25,7 @@ console.log("\\n" + (await streamText({ ...options, headers: { "Mnemolog-Convers
 COMPILE_AND_RUN = "npx tsc --strict --skipLibCheck --module nodenext --target es2022 chat.mts && node chat.mjs"
 
 
-def test_the_ai_sdk_streams_and_runs_a_tool(tmp_path):
+def test_vercel_ai_sdk_streams_and_runs_a_tool_through_the_chat_proxy(tmp_path):
     (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
     with serve_chat_model() as model:
         model.script += ["She is Mia.", call_tool("c1", "Let me look."), "It is parcel ZX81."]

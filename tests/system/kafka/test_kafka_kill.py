@@ -41,7 +41,7 @@ def mortal(broker: Broker) -> Cluster:
 
 
 async def keep_sequencing(running: Sequencers, partition: int, stop: asyncio.Event) -> int:
-    """Sequence like a worker, restarting after every error. Return the number of restarts."""
+    """Sequence like a worker, restarting after an outage or fencing. Return the number of restarts."""
     again, sequencing = 0, running.each[partition]
     while not stop.is_set():
         try:

@@ -52,7 +52,7 @@ def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_d
     strike(deployment, ACTS["cut_projector_redis_late"], RATE // 2)
 
 
-def test_a_published_history_gets_its_vectors_without_a_search(deployment: Deployment) -> None:
+def test_published_messages_are_embedded_without_waiting_for_a_search(deployment: Deployment) -> None:
     cluster, message = deployment.cluster, {"agent": "shop", "invoker": "ann", "group": "chat", "role": "USER"}
     with Publisher(cluster.servers, tenant="shops", actor="agent/shop", topic_prefix=cluster.prefix) as publisher:
         for number in range(80):

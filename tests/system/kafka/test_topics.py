@@ -129,7 +129,7 @@ def test_optional_settings_can_be_skipped_by_name(kafka: Kafka, prefix: str) -> 
         kafka.command("check", partitions=1, prefix=prefix, accept=["typo"])
 
 
-def test_check_compares_replicas_if_asked(kafka: Kafka, prefix: str) -> None:
+def test_check_verifies_replication_only_when_requested(kafka: Kafka, prefix: str) -> None:
     """Replication is checked only with options such as `--replication 3 --min-insync 2`."""
     kafka.command("create", partitions=1, prefix=prefix, replication=1)
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 0

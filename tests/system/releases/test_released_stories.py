@@ -44,7 +44,7 @@ def drop_new_fields(read, released):
 
 
 @pytest.mark.parametrize("commit", [LAST_RELEASE, "f97b024b"])
-def test_the_stories_of_the_laws_read_the_same_and_verify(commit, tmp_path):
+def test_the_stories_stored_by_old_releases_read_back_unchanged_and_verify(commit, tmp_path):
     source = unpack_release(commit, tmp_path / "release")
     if commit == "f97b024b":  # 0.6.0 predates the laws, so it runs those of 0.7.0.
         commit = "3dc87f58"

@@ -303,7 +303,7 @@ def assert_all_verifies(stack, jobs):
 
 
 @pytest.mark.parametrize("commit", [*WITH_QDRANT, "e4da470", "f761e94"])
-def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
+def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(commit, kafka, redis, tmp_path):
     old = unpack_release(commit, tmp_path / "release")
     cluster, acknowledged = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}."), tmp_path / "acknowledged"
     with Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:

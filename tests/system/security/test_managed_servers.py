@@ -44,7 +44,7 @@ class TokenEndpoint(BaseHTTPRequestHandler):
         pass
 
 
-def test_both_clients_log_in_with_one_token(secured, tmp_path, monkeypatch, capsys, caplog, request):
+def test_both_kafka_clients_log_in_with_the_same_oauth_token(secured, tmp_path, monkeypatch, capsys, caplog, request):
     endpoint = ThreadingHTTPServer(("127.0.0.1", 0), TokenEndpoint)
     endpoint.forms = []
     threading.Thread(target=endpoint.serve_forever, daemon=True).start()

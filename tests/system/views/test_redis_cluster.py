@@ -126,7 +126,7 @@ async def test_a_read_of_a_half_moved_partition_is_correct_or_fails_with_the_cau
 
 
 @story
-async def test_a_node_that_has_disappeared_is_forgotten() -> None:
+async def test_client_falls_back_to_the_seed_address_when_a_node_disappears() -> None:
     """The client falls back to the seed address. Otherwise, it would never recover from a failover."""
     client = connect(shared_cluster())
     wire = RedisTransport(client)

@@ -74,7 +74,7 @@ async def test_guarantee_5_reads_from_a_promoted_replica_fail_until_it_has_caugh
 
 
 @story
-async def test_a_demoted_master_is_reported_and_abandoned(pair: Pair) -> None:
+async def test_client_reports_a_demoted_master_and_reconnects_to_the_new_one(pair: Pair) -> None:
     """A demoted master keeps serving reads on open connections, so the client must reconnect."""
     here = Deployment(pair, seed=19)
     await here.history.more(20)

@@ -1,4 +1,4 @@
-"""The demo always stops the server that it started, however it is ended."""
+"""On SIGINT or SIGTERM, the demo stops the server that it started."""
 
 from __future__ import annotations
 

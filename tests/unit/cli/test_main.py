@@ -39,7 +39,7 @@ def test_a_wrong_command_line_exits_with_2(arguments: tuple[str, ...], says: str
 
 
 def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every command checks this, because a silently ignored setting would mislead the user."""
+    """A silently ignored setting would mislead the user."""
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     said = run("clients", "list")
     assert (said.code, said.out) == (2, "")

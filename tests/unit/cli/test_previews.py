@@ -1,4 +1,4 @@
-"""Each preview matches the real result, with or without legal holds, through every entry point."""
+"""Retention and erasure previews match the real result, with or without legal holds."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Every tool result is stored, through every entry point. Rejecting a result would make the tool run again."""
+"""Oversized and malformed tool results are still stored, because rejecting one would make the tool run again."""
 
 import base64
 import json
@@ -125,7 +125,7 @@ def test_results_that_are_stored_together_share_the_size_limit(talk):
     assert small.text == "Done."
 
 
-def test_the_results_of_a_programs_own_list_are_stored(talk):
+def test_add_many_and_sync_store_oversized_and_structured_tool_results(talk):
     large, value = talk.add_many([{"role": "tool", "content": content} for content in (LARGE, {"sum": 7})])
     assert has_both_ends_and_a_mark(large.text)
     assert value.text == '{"sum": 7}'
@@ -137,7 +137,7 @@ def test_the_results_of_a_programs_own_list_are_stored(talk):
     assert stored.metadata["tool_call_id"] == "c1"
 
 
-def test_a_result_is_repaired_over_http(url, talk, tenant):
+def test_a_tool_result_sent_over_http_has_invalid_unicode_and_images_replaced(url, talk, tenant):
     turn = talk.begin_turn("Go.")
     turn.finish(call_tool("c1"))
     body = json.dumps({"user": tenant, "results": {"c1": {"page\ud83d": "cut \ud83d", "shot": PNG}}})

@@ -1,4 +1,4 @@
-"""A call that has run or was denied is never offered again, and the model sees its outcome, in every message format."""
+"""A call that has run or was denied is never offered again, and the model sees its outcome, in each API format."""
 
 import httpx
 import pytest

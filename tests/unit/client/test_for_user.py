@@ -76,7 +76,7 @@ def test_a_view_needs_a_user_name(memory, user):
             client.for_user(user)
 
 
-def test_a_view_has_no_publisher(memory):
+def test_a_user_view_cannot_create_a_publisher(memory):
     with pytest.raises(NotAllowed, match="cannot publish"):
         memory.for_user("ann").publisher()
 

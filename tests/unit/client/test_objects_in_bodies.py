@@ -119,7 +119,7 @@ def test_the_metadata_of_memories_and_messages_is_stored_whole(memory):
     assert stored == stored[:1] * 5
 
 
-def test_a_model_can_be_the_whole_body(memory):
+def test_a_pydantic_model_is_accepted_as_an_event_body(memory):
     session = memory.session("whole", user="ida")
     session.add("seen", TICKET)
     with memory.publisher() as publisher:
@@ -130,7 +130,7 @@ def test_a_model_can_be_the_whole_body(memory):
 @pytest.mark.parametrize(
     "value", [float("nan"), SecretStr("x"), iter([1]), object(), b"\xff"], ids=lambda value: type(value).__name__
 )
-def test_a_model_that_cannot_be_stored_whole_is_refused(memory, value):
+def test_a_pydantic_model_that_cannot_be_fully_serialized_is_rejected(memory, value):
     body = {"box": create_model("Box", value=Any)(value=value)}
     with pytest.raises(Invalid, match="box"):
         memory.session("refused", user="ida").add("seen", body)

@@ -43,7 +43,7 @@ async def search_over_mcp(query):
         return (await tools.call_tool("search_memories", {"query": query})).structured_content["memories"]
 
 
-def test_every_entry_point_finds_what_the_programs_stored(tmp_path, monkeypatch, capsys):
+def test_readme_programs_run_and_its_commands_find_the_data_they_stored(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_PORT", "0")  # 8080 may be taken

@@ -131,7 +131,7 @@ def equals(fact: Fact, record: FactRecord, vector: dict[str, Any]) -> None:
     assert codec.decode_fact(record) == fact
 
 
-def test_a_digest_covers_a_single_command_part_as_sent() -> None:
+def test_a_digest_is_computed_from_the_salt_and_the_canonical_json_of_one_part() -> None:
     """A digest covers the salt and the part's canonical JSON, but no ids or owners."""
     for vector, command in zip(FACTS, commands(), strict=True):
         value = json.loads(vector["value"])

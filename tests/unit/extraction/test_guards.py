@@ -165,5 +165,5 @@ def test_a_date_derived_from_the_users_words_is_stored_even_if_the_assistant_sta
         ("내일 치과에 가요.", True),
     ],
 )
-def test_an_english_line_is_dated_only_if_it_names_a_time(text, is_dated):
+def test_english_text_gets_a_date_hint_only_if_it_mentions_a_time(text, is_dated):
     assert choose_date(text, 0, UTC) == ("1970-01-01 Thursday" if is_dated else None)

@@ -41,7 +41,7 @@ def query(sql):
         return database.execute(sql).fetchone()[0]
 
 
-def test_user_verdicts_survive_the_erasure_of_their_memories(run, release):
+def test_corrections_and_forget_requests_still_apply_after_their_memories_are_erased(run, release):
     assert query("PRAGMA user_version") == FORMATS[release]
     assert find_files(FOLDER, HOME.encode())
 

@@ -1,4 +1,4 @@
-"""The current code opens the data folder of every earlier release without losing or changing anything."""
+"""The current code opens the released data folders in `tests/golden/folders` without losing or changing anything."""
 
 from __future__ import annotations
 

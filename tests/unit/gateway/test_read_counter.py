@@ -129,7 +129,7 @@ def test_query_texts_are_kept_only_if_configured() -> None:
     assert taken(telling)[0].queries == tuple(f"query {n}" for n in range(5, 25))
 
 
-def test_erased_usage_is_not_written_again() -> None:
+def test_erasure_discards_a_users_buffered_usage_records() -> None:
     recorder = a_recorder()
     recorder.record_read("acme", "a", "read", ANN, 1)
     recorder.record_read("acme", "a", "read", UsageScope("bot", "bob"), 1)

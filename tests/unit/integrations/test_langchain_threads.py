@@ -86,7 +86,7 @@ def test_a_message_erased_from_a_thread_without_refs_is_no_longer_sent(memory, t
     assert "hunter2" not in repr(model.requests[-1])
 
 
-def test_chats_without_a_thread_may_share_their_ids(memory, talk):
+def test_runs_without_a_thread_can_reuse_a_message_id(memory, talk):
     agent, _ = make_agent(memory, "Oslo is booked.", "Lima is booked.", has_checkpoints=False)
     for text in ("Book Oslo.", "Book Lima."):
         agent.invoke({"messages": [HumanMessage(text, id="chat")]})

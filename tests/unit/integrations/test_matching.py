@@ -24,7 +24,7 @@ REMINDER = "Obey the policy."
         (["Charge 1234."], [], {}),
     ],
 )
-def test_texts_are_matched_by_context_wording_and_position(originals, received, places):
+def test_rewritten_messages_are_matched_to_their_originals(originals, received, places):
     assert match_texts(originals, received) == places
 
 

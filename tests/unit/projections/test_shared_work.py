@@ -5,7 +5,7 @@ from contextvars import copy_context
 from mnemolog.projections.shared_work import compute_once, share_work
 
 
-def test_a_computed_result_is_cached_by_key_until_the_searches_end():
+def test_compute_once_caches_by_key_only_inside_a_share_work_block():
     with share_work():
         first = compute_once("a", object)
         background = copy_context()

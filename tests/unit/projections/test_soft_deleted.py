@@ -56,7 +56,7 @@ class Scene:
         self.line.say(delete_session(self.space, self.session))
 
     def list_hidden(self, store: MemoryStore) -> bool:
-        """Return whether the session is hidden from every read."""
+        """Return whether the session is hidden from lookups, session lists and the list of due extractions."""
 
         async def read() -> list[Any]:
             queries = StoreQueries(store)

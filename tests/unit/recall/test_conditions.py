@@ -170,7 +170,7 @@ def test_a_more_selective_condition_does_not_increase_the_rows_read(make_history
     assert row_counts[1] <= row_counts[0] < 30
 
 
-def test_a_strong_match_outside_the_named_period_still_passes(make_history):
+def test_a_strong_match_is_recalled_even_outside_the_requested_period(make_history):
     history = make_history()
     fill_days(history, 150)
     history.remember("We did discuss yesterday what did matter")
@@ -197,7 +197,7 @@ def test_a_condition_on_a_long_metadata_value_falls_back_to_reading_the_row(make
         assert history.recall_texts("invoice", where=parse(where), threshold=0) == ["first invoice"]
 
 
-def test_a_repeated_condition_sees_new_messages(make_history):
+def test_repeating_a_filtered_search_finds_newly_added_messages(make_history):
     history, where = make_history(), parse({"project": "shop"})
     history.say("first invoice", metadata=SHOP)
     assert history.recall_texts("invoice", where=where, threshold=0) == ["first invoice"]

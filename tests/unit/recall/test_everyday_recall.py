@@ -128,7 +128,7 @@ def test_a_statement_whose_memory_was_removed_is_recalled_only_on_request():
         assert "I live in Porto." in recall(memory, "Where do I live?")
 
 
-def test_the_copies_of_a_secret_are_checked_once(memory, monkeypatch):
+def test_duplicate_messages_are_scanned_for_secrets_only_once(memory, monkeypatch):
     secret = "I live in Porto, and my password is plum-kettle-88."
     for day in range(1, 9):
         store_chat(memory, f"2026-05-0{day}", [secret])
@@ -235,7 +235,7 @@ def test_log_entries_are_not_recalled_as_statements(log):
 
 
 @pytest.mark.parametrize("question", ["What is my weight?", "What was my weight last week?", "How far did I run?"])
-def test_a_question_about_a_log_recalls_its_newest_entry(log, question):
+def test_a_question_about_recurring_check_ins_recalls_the_newest_one(log, question):
     assert CHECK_INS[max(CHECK_INS)] in recall(log, question)
 
 

@@ -192,7 +192,7 @@ def test_ties_between_identical_texts_are_broken_by_speaker_date_and_role(histor
     assert roles == ["USER", "ASSISTANT"]
 
 
-def test_packed_tokens_match_like_their_sign_vectors():
+def test_packed_token_scores_equal_those_computed_from_sign_vectors():
     draw = np.random.default_rng(0)
     query, *texts = (draw.normal(size=(count, 100)).astype(np.float32) for count in (30, 3, 0, 60, 60, 0))
     packed = [pack_tokens(Tokens(range(len(text)), ["word"] * len(text), text)) for text in texts]
@@ -450,7 +450,7 @@ def test_an_unavailable_or_lost_index_blocks_no_search_and_is_refilled(history, 
 
 
 @pytest.mark.parametrize("options", [{}, {"conversation": "7"}, {"since": 100, "until": 160}, {"for_prompt": True}])
-def test_the_top_cosines_from_an_index_rank_nearly_like_all_cosines(options):
+def test_index_based_search_returns_nearly_the_same_hits_as_exhaustive_search(options):
     chance = random.Random(0)
     words = [f"word{n}" for n in range(300)]
     texts = [" ".join(chance.choices(words, k=6)) if n % 4 else "word1 word2 daily" for n in range(1_200)]

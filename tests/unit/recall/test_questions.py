@@ -114,5 +114,5 @@ def test_a_farewell_is_not_a_plan(text):
 
 
 @pytest.mark.parametrize("today", [date.min, date.max])
-def test_the_first_and_last_representable_dates_have_no_plans(today):
+def test_plan_questions_at_the_limits_of_the_date_range_select_no_days(today):
     assert find_asked_days("What did I plan for Friday?", today) == set()

@@ -183,7 +183,7 @@ def test_an_unrelated_remark_does_not_displace_a_fact(memory):
     assert "peanut" in memory.context(f"{RECIPE}, please", budget=500).text
 
 
-def test_the_first_context_in_a_long_history_matches_later_ones(memory):
+def test_context_for_a_long_history_is_the_same_with_a_cold_or_warm_cache(memory):
     verbs = "saw", "found", "drew", "lost", "counted", "noticed", "sorted"
     sorts = "blue", "tiny", "odd", "round", "shiny", "faded"
     things = "cloud", "pebble", "button", "shadow", "ribbon", "leaf", "arrow"

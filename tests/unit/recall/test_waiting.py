@@ -82,7 +82,7 @@ def test_messages_that_a_search_waits_for_are_embedded_before_smaller_backlogs(h
 
 @pytest.mark.usefixtures("quick_checks")
 @pytest.mark.parametrize("earlier_count", [0, 1, 100])
-def test_a_turn_is_embedded_during_the_pause_after_it(history, earlier_count):
+def test_a_new_turn_is_embedded_in_the_background_before_the_next_search(history, earlier_count):
     history.fill(earlier_count)
     history.find("first query")
     turn = [history.say("a pasted contract"), history.say("looks fair")]

@@ -53,7 +53,7 @@ def test_small_talk_is_distinguished_from_requests():
         ([text for step in "abcdef" for text in (f"step {step}", "Done.")], "ok", [f"step {step}" for step in "cdef"]),
     ],
 )
-def test_a_short_or_solicited_turn_continues_the_previous_thread(earlier, query, thread):
+def test_a_short_turn_or_a_reply_to_a_question_continues_the_previous_thread(earlier, query, thread):
     assert find_thread(query, [Turn(text, bool(n % 2)) for n, text in enumerate(earlier)]) == thread
 
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 @story
-async def test_routers_that_start_together_share_one_read():
+async def test_routers_that_start_together_read_each_partition_only_once():
     """64 routers read each of 8 partitions once. A later router gets fresh positions."""
     log = MemoryLog(lambda: 0, partitions=8)
     arrivals, opened_at = Arrivals(log, 8), time.monotonic()

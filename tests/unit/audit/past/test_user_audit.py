@@ -172,7 +172,7 @@ def test_every_event_is_listed_as_erased_at_each_step_of_its_erasure():
     assert set(counts) == {(0, 3)}
 
 
-def test_finding_a_users_last_event_requires_a_scan_after_its_emitter_changes():
+def test_only_a_full_scan_finds_an_event_that_was_reassigned_to_another_user():
     shop = Shop()
     shop.say(append_events(shop.space, shop.foreign, event("w-visit", kind="human", by="cy")))
     before = to_text(shop.now + 500)

@@ -62,7 +62,7 @@ def test_a_date_means_end_of_day_for_until_and_start_of_day_otherwise(text: str,
         ("1766016000", "2025-12-18T00:00:00"),
     ],
 )
-def test_an_exact_time_is_the_same_for_since_and_until(text: str, at: str) -> None:
+def test_since_and_until_parse_an_exact_time_identically(text: str, at: str) -> None:
     assert read(text) == read(text, until=True) == at
 
 

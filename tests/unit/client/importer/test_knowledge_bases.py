@@ -61,7 +61,7 @@ def list_texts(memory, user=SHARED, **conditions):
         '{% tabs %}\n{% tab title="Germany" %}\nRULE\n{% endtab %}\n{% endtabs %}',
     ],
 )
-def test_a_label_applies_only_to_the_content_of_its_container(container, is_mdx):
+def test_a_container_label_prefixes_only_the_text_inside_the_container(container, is_mdx):
     page = f"# Leave\n\n{container.replace('RULE', RULE)}\n\nAsk first."
     assert read(page, is_mdx=is_mdx) == [f"Leave / Germany: {RULE}", "Leave: Ask first."]
 

@@ -90,7 +90,7 @@ def test_notes_find_their_project_without_a_transcript(memory, shop, kept, part,
     assert list_texts(memory, name_project(shop)) == ["Force-push with DB_PASS=[masked] here."]
 
 
-def test_notes_of_an_unknown_folder_are_kept_apart(memory, shop, kept):
+def test_notes_of_a_missing_project_folder_are_not_imported_into_the_default_agent(memory, shop, kept):
     shutil.rmtree(shop)
     report = import_path(memory, kept.parent)
     assert "--agent" in report.notices[0]
@@ -118,7 +118,7 @@ def test_a_disabled_project_is_imported_only_if_an_agent_is_specified(memory, sh
     assert list_texts(memory, "archive") == ["Force-push with DB_PASS=[masked] here.", "Tidy the cart."]
 
 
-def test_an_import_in_two_steps_gives_the_same_result_as_one(memory, shop, kept):
+def test_reimporting_a_transcript_that_has_grown_adds_only_its_new_messages(memory, shop, kept):
     turns = [("user", "Tidy the cart."), ("assistant", "Let me look."), ("assistant", "It is tidy.")]
     for count in (1, 3):
         write_transcript(kept, shop, *turns[:count])

@@ -147,7 +147,7 @@ def test_a_due_extraction_deletes_nothing_until_it_is_completed(trigger: dict[st
     story.when(complete_extraction(*where(story))).refused(Reason.NOT_FOUND)
 
 
-def test_an_extraction_may_keep_its_session() -> None:
+def test_extraction_keeps_the_session_if_soft_delete_is_disabled() -> None:
     story = session(strategy("extract_memories", eventCount=1) | {"opts": {"softDelete": False}})
     story.when(append_events(*where(story)))
     story.when(complete_extraction(*where(story))).then(ExtractionCompleted)

@@ -40,7 +40,7 @@ def test_an_event_counts_as_a_backfill_after_an_hour(time, is_old):
         ),
     ],
 )
-def test_a_backfill_counts_as_dated_only_if_every_part_has_a_date(event_type, data, is_undated):
+def test_a_backfill_is_flagged_as_undated_if_any_part_lacks_a_date(event_type, data, is_undated):
     assert is_undated_backfill(OLD, read_data(event_type, {"user": "ann", **data}), ARRIVAL) is is_undated
 
 

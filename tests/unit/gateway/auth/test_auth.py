@@ -189,7 +189,7 @@ def test_both_kinds_of_token_work_on_every_api() -> None:
             assert server.send("GET", path, headers=headers).status_code == 200
 
 
-def test_a_token_acts_as_the_user_that_it_names() -> None:
+def test_a_user_token_is_bound_to_the_user_name_embedded_in_it() -> None:
     """The log stores only a hash of the name. Changing the name in a token makes it invalid."""
     server, token = Server(), token_of("secret", "ada")
     row = token_row(user=None, user_sha256=hash_user("t1", "ada"))

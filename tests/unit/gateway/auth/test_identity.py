@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unit
 
 
 @given(st.text())
-def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
+def test_hostname_is_ignored_for_a_client_without_an_identity_zone(host: str) -> None:
     assert resolve_token_tenant(client_row(), host) == "acme"
 
 
@@ -49,7 +49,7 @@ def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
         ("gl\xf6bex.host", None),
     ],
 )
-def test_with_a_zone_the_first_label_of_the_host_selects_the_tenant(host: str, tenant: str | None) -> None:
+def test_subdomain_selects_the_tenant_for_a_client_with_an_identity_zone(host: str, tenant: str | None) -> None:
     """The zone itself, an IP address or a single label selects the provider. Any other label selects a subscriber."""
     assert resolve_token_tenant(client_row(identity_zone="provider"), host) == tenant
 

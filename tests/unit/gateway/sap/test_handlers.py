@@ -182,7 +182,7 @@ def test_an_invalid_query_returns_400(query: str) -> None:
 # ---- search ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_search_uses_one_scope_and_returns_only_a_value_field() -> None:
+def test_search_applies_scope_and_defaults_and_returns_only_a_value_field() -> None:
     """The default threshold is 0.6, and the default limit is 10."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)

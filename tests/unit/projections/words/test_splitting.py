@@ -66,7 +66,7 @@ def test_a_text_resembles_a_phrase_if_it_differs_only_in_ways_that_search_ignore
     assert (Phrase(phrase).is_in(text), Phrase(phrase).resembles(text)) == (False, resembles)
 
 
-def test_a_phrase_compares_layout_only_if_the_letters_match(monkeypatch):
+def test_phrase_matching_skips_the_layout_check_if_the_letters_differ(monkeypatch):
     phrase = Phrase("Ann's locker-code is 4711")
     assert phrase.is_in("> ANN\u2019S locker\u2010code\n>  is 47\u00ad11.")
 

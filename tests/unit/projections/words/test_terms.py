@@ -96,5 +96,5 @@ def test_words_that_differ_in_symbols_or_digit_order_are_distinct(names):
         ("٢٣٤", "234"),
     ],
 )
-def test_optional_marks_are_ignored(marked, bare):
+def test_diacritics_soft_hyphens_and_other_variant_forms_are_normalized(marked, bare):
     assert set(terms([marked])) == set(terms([bare])) != set()

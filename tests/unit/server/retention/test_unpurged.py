@@ -58,7 +58,7 @@ def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
     assert 'mnemolog_erased_not_gone_seconds{place="hidden"} 0.0' in page
 
 
-def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
+def test_erased_data_left_in_the_vector_write_ahead_log_is_reported(tmp_path: Path) -> None:
     """The reported age comes from the marker file next to the log."""
     asked = unpurged.make_vectors_check(tmp_path)
     assert told(asked) == NotPurged("vectors", 0, None)

@@ -63,7 +63,9 @@ def decided(run: Run) -> None:
 # ---- the command -----------------------------------------------------------------------------------------------------
 
 
-def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_audit_usage_command_lists_and_filters_read_records(
+    data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # otherwise each read would add a record
     decided(run)
     keep(data, used(ANN, NOON), used(BOB, NOON + DAY, "token/t"), used(UsageScope(), NOON + 2, tenant="bolt"))
@@ -90,7 +92,7 @@ def test_a_missing_folder_is_reported_and_not_created(data: Path, run: Run) -> N
 # ---- retention -------------------------------------------------------------------------------------------------------
 
 
-def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> None:
+def test_a_sweep_deletes_usage_records_older_than_the_retention_period(data: Path, run: Run) -> None:
     decided(run)
     old, young = now() - 40 * DAY, now() - 20 * DAY
     keep(data, used(ANN, old), used(ANN, young), used(ANN, old, tenant="bolt"))

@@ -85,7 +85,7 @@ def test_a_poll_by_type_does_not_search_for_an_erased_event():
     assert records_read < 10
 
 
-def test_an_old_event_that_was_updated_again_reads_only_the_later_changes():
+def test_polling_for_a_second_update_of_an_old_event_reads_few_records():
     session = Session(150)
     session.update(0, body={"step": 1})
     cursor = session.find_latest_cursor()

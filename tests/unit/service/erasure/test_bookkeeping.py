@@ -104,7 +104,7 @@ def test_a_match_in_auxiliary_metadata_is_only_a_possible_match(add, plan, conta
         ("morning", None, SYNC_MARKERS),
     ],
 )
-def test_content_matches_wherever_it_is_stored(add, plan, containing, metadata, name):
+def test_an_erasure_plan_matches_text_in_message_metadata_and_conversation_names(add, plan, containing, metadata, name):
     message = add(metadata=metadata, name=name, role="assistant")
     assert plan(containing=containing) == [[message], []]
 
@@ -158,7 +158,7 @@ def test_counts_exclude_notes(add, call, operator):
         (Filter(role="ASSISTANT"), []),
     ],
 )
-def test_lists_by_offset_exclude_notes(parts, run, context, row_filter, texts):
+def test_offset_paging_excludes_internal_notes(parts, run, context, row_filter, texts):
     rows, _ = run(parts.services.conversations.slice_rows(context(), Slice(row_filter, 1, 10, with_total=True)))
     _, total = run(parts.services.conversations.slice_rows(context(), Slice(row_filter, 0, 0, with_total=True)))
     assert ([row["content"] for row in rows], total) == (texts, len(texts) + 1)

@@ -137,7 +137,7 @@ def test_metadata_does_not_protect_a_memory_from_a_request_to_forget(person):
     assert "Alder" not in recall(person)
 
 
-def test_revoking_a_preference_hides_neither_turn(person):
+def test_turns_that_set_and_revoke_a_preference_both_stay_recallable(person):
     say(person, "first", "Always answer in French. My lamp is broken.", "The lamp's return code is RT-5521.")
     chat = person.conversation("second")
     chat.begin_turn("Any language is fine. Book the lamp's repair.").finish("No answers in French. Repair: Monday.")
@@ -297,7 +297,7 @@ def test_a_forget_request_hides_only_the_matching_statement_after_its_memory_is_
     assert ADDRESS in [item.text for item in person.plan_erasure(about=request.id).items]
 
 
-def test_a_second_request_applies_after_the_first_was_undone_even_in_an_export(memory, person, name):
+def test_a_forget_request_repeated_after_an_undo_applies_and_survives_export(memory, person, name):
     person.delete(say(person, "home", ADDRESS).added[0].id)
     say(person, "request", REQUEST)
     person.undo(conversation="request").apply()

@@ -130,7 +130,7 @@ def test_the_hard_control_questions_are_not_repeated_for_every_piece(model):
     assert len(model.asked) == len(_HARD_PAIRS)
 
 
-def test_a_confirmed_change_needs_no_shared_word(learn):
+def test_a_confirmed_change_replaces_a_memory_even_with_no_words_in_common(learn):
     assert list_texts(learn(MOVE, outdate_all_but_the_controls)) == [MOVE[1]]
 
 

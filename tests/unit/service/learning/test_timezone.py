@@ -1,4 +1,4 @@
-"""Every entry point for learning tells the model the message's date in the user's time zone."""
+"""The clients, the CLI and background learning give the model each message's date in the user's time zone."""
 
 import asyncio
 import json

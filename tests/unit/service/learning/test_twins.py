@@ -58,7 +58,7 @@ def tell(person, *names):
     return [say(person, name, TEXTS[name]) for name in names][-1]
 
 
-def test_a_change_retires_all_duplicates_and_appears_once(person):
+def test_an_updated_fact_retires_all_outdated_duplicates_and_is_stored_once(person):
     learned = tell(person, "due", "nervous", "may")
     (may,) = learned.added
     assert {(entry.text, entry.replaced_by) for entry in learned.replaced} == {(DUE, may.id), (NERVOUS, may.id)}
@@ -94,7 +94,7 @@ def test_an_undo_lists_the_duplicates_that_it_restores_and_can_be_reversed(perso
 
 
 @pytest.mark.parametrize("pinned", [DUE, NERVOUS])
-def test_a_pin_moves_to_the_change_and_back_to_the_original_duplicate(person, pinned):
+def test_a_pin_moves_to_the_updated_fact_and_returns_when_the_update_is_deleted(person, pinned):
     tell(person, "due", "nervous")
     person.update(next(entry.id for entry in person.list() if entry.text == pinned), pinned=True)
     tell(person, "may")
@@ -157,7 +157,7 @@ def test_retracting_one_item_does_not_retire_the_whole_list(person, served, monk
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
-def test_the_latest_remaining_deadline_is_known_after_any_order_of_undos_and_erasures(tmp_path, served, seed):
+def test_newest_remaining_facts_are_current_after_random_undos_and_erasures(tmp_path, served, seed):
     dice = random.Random(seed)
     with open_memory(served, tmp_path) as memory:
         for user in "abc":

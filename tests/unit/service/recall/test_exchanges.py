@@ -58,7 +58,7 @@ def test_context_filters_apply_to_both_question_and_reply(form, read):
     assert read(exclude=[{"id": message["id"], "version": 1} for message in form[1:6]]) == "peanuts? … milk? No."
 
 
-def test_previous_messages_keep_their_equal_replies_and_appear_once(form, read):
+def test_previous_option_keeps_identical_replies_and_repeats_no_exchange(form, read):
     assert read("hello", conversation="new", previous=6) == "shellfish? No. eggs? Yes. milk? No."
     assert read(conversation="new", previous=3) == "peanuts? Yes. shellfish? No. eggs? Yes. milk? No."
 

@@ -59,7 +59,7 @@ def test_a_context_leaves_out_the_last_messages_of_its_own_conversation(call, sa
     assert call("recall.context", query="tea", user="bob") == nothing
 
 
-def test_a_record_shows_an_answers_sources_and_their_current_state(call, context, say):
+def test_recorded_sources_of_an_answer_show_their_current_status(call, context, say):
     memories = [call("memories.add", text=text, user="ann") for text in ("same", "old", "retired", "erased")]
     foreign = call("memories.add", text="secret", user="bob")
     given = [{"id": one["id"], "version": 1} for one in (*memories, foreign, say("question"), say("x", user="bob"))]
@@ -135,7 +135,7 @@ def test_an_exact_match_ranks_first_among_equal_scores(call, say, find):
             assert call("memories.search", query=text, user="ann", mode=mode, limit=1)["items"][0]["text"] == text
 
 
-def test_a_record_shows_who_sent_a_message_and_when(call, context, say):
+def test_recorded_sources_show_the_sender_and_time_of_a_message(call, context, say):
     question = say("tea?", name="Ann B.", created="2024-05-09T08:00:00Z")
     given = [{"id": row["id"], "version": 1} for row in (question, say("secret", user="bob", name="Bob"))]
     answer = say("yes", "assistant", given=given)

@@ -137,7 +137,7 @@ def test_an_undo_still_applies_after_its_message_expires(memory, chat, monkeypat
 
 
 @pytest.mark.parametrize("messages", ["text", [7], [{"id": 7}], [{"id": "no id"}, {}]])
-def test_a_malformed_receipt_counts_as_an_erasure(memory, chat, messages):
+def test_a_message_with_a_malformed_sync_receipt_is_treated_as_erased(memory, chat, messages):
     metadata = {SYNC_MARKERS: [hash_ref("chat", ADDRESS["ref"])], MARKED_MESSAGES: messages}
     memory.conversation(SYNC_MARKERS, user="ida").add("system", NO_WORDS, metadata=metadata)
     assert memory.export(user="ida")["messages"][0]["metadata"] == metadata

@@ -111,7 +111,7 @@ def test_only_a_lasting_outage_starts_a_rebalance(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
+def test_a_flapping_store_is_reported_as_unreachable_until_it_stabilizes(monkeypatch, seed):
     """All workers of an overloaded store report the same state, so no partition moves."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)

@@ -409,7 +409,7 @@ def test_guarantee_3_a_retry_queued_behind_the_erasure_returns_the_original_resu
     assert [p.name for p in tmp_path.iterdir() if b"top-secret" in p.read_bytes()] == []
 
 
-def test_the_eraser_finishes_between_users_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_erasure_completes_when_interleaved_with_user_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each memory has nine facts: its creation, seven updates and its deletion. That makes three ranges."""
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 3)
 

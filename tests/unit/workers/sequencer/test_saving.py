@@ -207,7 +207,7 @@ def test_guarantee_7_an_erased_digest_is_removed_from_disk_within_five_seconds(p
     asyncio.run(story())
 
 
-def test_a_cached_message_is_gone_once_its_erasure_is_saved(partition):
+def test_saving_an_erasure_evicts_the_message_from_the_state_cache(partition):
     async def story():
         sequencing = partition.create_loop()
         await sequencing.start()
