@@ -15,7 +15,7 @@ _CODE = re.compile(
 )
 """Matches the start of a fence, a Jekyll or Hugo `highlight` block, a code span, or an escaped character."""
 _FENCE_END = re.compile(r"^[ \t>]*+(`{3,}+|~{3,}+)$|\n\n(?=[^\s`~])", re.MULTILINE)
-"""A closing fence, or the end of the list or quote in which a fence was left open."""
+"""Matches a closing fence, or the end of a list or quote that contains an unclosed fence."""
 _HIGHLIGHT_END = re.compile(r"\{% ?endhighlight ?%\}|\{\{< ?/ ?highlight ?>\}\}|\Z")
 _SPAN_END = re.compile(r"`++|\n[ \t>]*+(?:\n|[-*+|#] |\d{1,9}\. |<!--|```)")
 """Matches backticks or the start of the next block, which a code span cannot cross."""
@@ -72,7 +72,10 @@ def find_indent(match: re.Match[str]) -> str | None:
 
 
 def write_fence(code: str, indent: str) -> str:
-    """Wrap code in a fence with the given `indent`. Inside a list item, the code may be indented less."""
+    """Wrap code in a fence, indenting every line but the first, which the caller indents.
+
+    Inside a list item, the input lines may be indented less than `indent`.
+    """
     lines = [line.removeprefix(indent) for line in code.rstrip().lstrip("\n").split("\n")]
     return f"\n{indent}".join(["```", *lines, "```"])
 
