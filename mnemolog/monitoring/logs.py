@@ -3,7 +3,8 @@
 1. Logs contain ids, never content. Errors are logged with their type and traceback. The message is only included for
    mnemolog and system errors, which never contain a caller's text.
 2. Lines logged during a request include its trace id.
-3. Repeated warnings are logged at most once every ten seconds, so that an outage cannot fill the disk.
+3. Repeated warnings are logged at most once every ten seconds, so that an outage cannot fill the disk. Request logs
+   and tracebacks are exempt.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Health checks for the process. They need no authentication, so they report only numbers and never names."""
+"""Health checks for the process. They need no authentication, so they must not report tenant or user names."""
 
 from __future__ import annotations
 

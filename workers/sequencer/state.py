@@ -96,7 +96,7 @@ class Snapshot(Protocol):
         ...
 
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
-        """Return the ordinals and command ids of a slot's newest acceptances, newest first."""
+        """Return the ordinals and command ids of a slot's latest accepted commands, newest first."""
         ...
 
     def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:

@@ -46,8 +46,7 @@ _POLL_SECONDS = 0.002
 class SqliteUsage:
     """An SQLite implementation of the `Usage` port. It is not thread-safe, but several processes may share the file.
 
-    All methods raise Unavailable if the disk does not respond, and Corrupt if the file, which also has the log, is
-    damaged.
+    All methods raise Unavailable on a disk error, and Corrupt if the database file is damaged.
     """
 
     def __init__(self, path: Path, *, frozen: bool = False) -> None:

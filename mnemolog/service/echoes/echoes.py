@@ -132,7 +132,7 @@ class EchoFinder:
         return sorted(echoes, key=lambda answer: answer.row["created"])
 
     def list_reached(self) -> list[MessageRow]:
-        """Return every reply that a source may have influenced, including tool calls made after an echo.
+        """Return the answers, the other replies in turns that used a source, and tool calls made after an echo.
 
         An echo may be an offer, which a later turn carries out after the user says "Yes, please".
         """
