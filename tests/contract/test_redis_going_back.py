@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -87,6 +88,43 @@ def test_guarantee_5_rolled_back_views_are_rejected(loss, start_redis, tmp_path)
             with pytest.raises(Unavailable, match="offset 9 is needed"):
                 await reader.rows(0, ["ann"])
             await writer.checkpoint(0)  # This replaces its connection.
+            await writer.apply(0, 5, [Drop("ann")], at(9))
+            assert await reader.rows(0, ["ann"]) == [None]
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("outage", ["error", "silence"])
+def test_guarantee_5_rolled_back_views_are_rejected_during_and_after_an_outage_of_the_log(
+    outage, start_redis, monkeypatch
+):
+    server, find_end = start_redis(), AsyncMock(return_value=5)
+
+    async def never_answer(_):
+        await asyncio.Event().wait()
+
+    async def run():
+        writer, reader = RedisStore(connect(server.url)), RedisStore(connect(server.url), find_end=find_end)
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(writer.close)
+            stack.push_async_callback(reader.close)
+            await writer.apply(0, 0, SECRET, at(5))
+            assert await reader.rows(0, ["ann"]) != [None]
+            await writer.apply(0, 5, [Drop("ann")], at(9))
+            server.flush()
+            await writer.apply(0, 0, SECRET, at(5))
+
+            find_end.side_effect = never_answer if outage == "silence" else Unavailable("Kafka is down")
+            with monkeypatch.context() as patch:
+                patch.setattr(store, "_LOG_TIMEOUT_SECONDS", 0.01)
+                for _ in range(2):
+                    with pytest.raises(Unavailable, match="Kafka"):
+                        await reader.rows(0, ["ann"])
+
+            find_end.side_effect, find_end.return_value = None, 9
+            monkeypatch.setattr(store, "_CATCH_UP_TIMEOUT_SECONDS", 0.01)
+            with pytest.raises(Unavailable, match="offset 9 is needed"):
+                await reader.rows(0, ["ann"])
             await writer.apply(0, 5, [Drop("ann")], at(9))
             assert await reader.rows(0, ["ann"]) == [None]
 

@@ -6,6 +6,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from unittest.mock import Mock
+from uuid import UUID
 
 import pytest
 
@@ -73,6 +74,14 @@ def test_guarantee_5_a_read_after_an_outcome_shows_the_winner_of_a_conflict(memo
     assert (won.repeated, retried.repeated, retried.facts) == (False, True, won.facts)
     assert lost.reason is Reason.VERSION_MISMATCH
     assert [(entry.text, entry.created) for entry in memory.list(user=user)] == [("Oslo", created)]
+
+
+def test_guarantee_3_a_retry_is_stored_once_with_any_kind_of_key(memory, user):
+    publisher = memory.publisher()
+    keys = [0, 1, -1, "first", UUID(int=0)]
+    for key in keys * 2:
+        publisher.outcome(publisher.publish(say(user, f"Message {key}"), key=key))
+    assert read_chat(memory, user) == [f"Message {key}" for key in keys]
 
 
 def test_guarantee_4_an_outcomes_timestamp_works_as_a_precondition_for_updating_an_event(memory, user):

@@ -5,8 +5,10 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import CONTROL_KEY
+from mnemolog.domain.values.records import CONTROL_KEY, Position
+from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.rebuild import Rebuild, drop_leftovers
 from mnemolog.projections.redis_store import client
@@ -191,6 +193,34 @@ def test_guarantee_6_a_killed_rebuild_does_not_affect_readers_or_leave_a_copy(re
             await drop_leftovers(versions, range(2))
             await check_reads(reader)
             assert await corner.keys() == await corner.keys(await versions.live())
+
+    for crash in each_redis_crash():
+        asyncio.run(run(crash))
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_guarantee_7_a_version_that_is_partly_dropped_is_found_and_dropped_later(monkeypatch, reverse):
+    """Redis lists a large version in many pages and in any order. Here, each key is a page."""
+
+    async def scan_one_by_one(*arguments):
+        for key in sorted(
+            [key async for page in client.scan_for_deletion(*arguments) for key in page], reverse=reverse
+        ):
+            yield [key]
+
+    monkeypatch.setattr("mnemolog.projections.redis_store.versions.scan_for_deletion", scan_one_by_one)
+
+    async def run(crash):
+        async with open_corner() as corner:
+            abandoned = corner.store("2")
+            for partition in range(2):
+                await abandoned.apply(partition, 0, [Put("ann", {"text": "secret"})], Checkpoint(1, Position(0, 1)))
+            with crash:
+                await drop_leftovers(corner.versions(), range(2))
+
+            await corner.wire().ask(("UNLINK", f"{name_release(corner.app)}:rebuild"))  # The lease expires.
+            await drop_leftovers(corner.versions(), range(2))
+            assert not await corner.keys("2")
 
     for crash in each_redis_crash():
         asyncio.run(run(crash))
