@@ -50,7 +50,7 @@ def _format_count(count: int, noun: str) -> str:
 
 
 def refuse_if(wrong: object, text: str) -> None:
-    """Raise Refused with this text if `wrong` is true."""
+    """Raise Refused with this message if `wrong` is true."""
     if wrong:
         raise Refused(text)
 
@@ -71,7 +71,7 @@ def link_of(headers: Mapping[str, str], value: bytes) -> bytes:
 
 
 def chain_of(stream: str, links: Sequence[bytes]) -> bytes:
-    """Return the chain of a stream after these links."""
+    """Return a stream's chain hash after adding these links."""
     chain = sha256(b"mnemolog/stream/1", stream.encode())
     for link in links:
         chain = sha256(chain, link)
@@ -99,7 +99,7 @@ def canonical(value: Any) -> bytes:
 
 
 def check_signature(key: str, signature: str, message: bytes) -> None:
-    """Raise Refused unless this key made the signature."""
+    """Raise Refused unless the signature is valid for this key."""
     try:
         Ed25519PublicKey.from_public_bytes(bytes.fromhex(key)).verify(bytes.fromhex(signature), message)
     except (InvalidSignature, ValueError) as error:
@@ -108,7 +108,7 @@ def check_signature(key: str, signature: str, message: bytes) -> None:
 
 
 def signed(document: Mapping[str, Any]) -> bytes:
-    """Return the bytes that the signature of a document covers: everything but the signature."""
+    """Return a document's signed bytes, which include everything except the signature."""
     return SIGNED + canonical({name: value for name, value in document.items() if name != "signature"})
 
 
@@ -325,7 +325,7 @@ def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
 
 
 def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapping[str, Any]]) -> str:
-    """Check the receipt of an erasure and return what it proves. Raises Refused. The caller has checked `heads`.
+    """Check an erasure receipt and return what it proves. Raises Refused. The caller has checked `heads`.
 
     A receipt contains a stream's links by version, its slot's links by ordinal, and the erasure facts:
 

@@ -16,7 +16,7 @@ _PROBE_RECORDS = 4
 
 
 async def find_around(log: Facts, index: FactIndex, tenant: str, slot: int, moment: Moment) -> list[FactRecord]:
-    """Return the tenant's last indexed fact up to the moment, and its first indexed fact after it."""
+    """Return the tenant's two indexed facts on either side of the requested moment."""
     partition = partition_of(slot, index.partitions)
     is_of_tenant = AuditSubject(tenant=tenant).wants
 

@@ -1,4 +1,4 @@
-"""Find data that is being erased: already hidden from readers, but with facts still in the log.
+"""Find data that is being erased. It is already hidden from readers, but its facts are still in the log.
 
 Answers computed from the log must exclude this data, as the views do (guarantee 7). The fact that hides it may be the
 last one, so read to the end of the log before answering.
@@ -80,7 +80,7 @@ class HidingReader:
         return await self._log.commands(partition, start, limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
-        """Return the offsets of the first kept command and the next one."""
+        """Return the offsets of the oldest retained command and of the next one to be written."""
         return await self._log.bounds(partition)
 
     # ---- what is hidden ----------------------------------------------------------------------------------------------

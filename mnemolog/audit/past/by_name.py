@@ -54,7 +54,7 @@ class NameScan:
         return Selection(offset_lists)
 
     def list_facts_around_moment(self) -> list[FactRecord]:
-        """Return each slot's last fact up to the moment, and its first fact after the moment."""
+        """Return the two facts in each slot on either side of the requested moment."""
         return [*self._last_before.values(), *self._first_after.values()]
 
     def _take(self, record: FactRecord) -> bool:

@@ -33,7 +33,7 @@ _CREDENTIALS_SUBJECT = "access"
 
 
 class HistoryScope(NamedTuple):
-    """What a history covers.
+    """The scope of a history query.
 
     `is_read` selects the records to read: all facts of the streams concerned. The other fields select the entries.
     Entries are sorted by slot, unless `is_by_time` is set.
@@ -193,9 +193,9 @@ class _OutlineBuilder:
             self._stored[stream, item.version] = item
 
     def finish(self) -> tuple[_Outline, int]:
-        """Return the sorted outline, and the number of streams of unknown owner."""
+        """Return the sorted outline, and the number of streams whose owner is unknown."""
         tombstones = self._outline.tombstones
-        # Prefer a fact's original entry to the one from its erasure, unless we have read its tombstone.
+        # Use a fact's original entry instead of the one built from its erasure, unless we have seen its tombstone.
         stored = {key: item for key, item in self._stored.items() if fact_key(*key) not in tombstones}
         items = list((self._erased | stored).values())
 

@@ -32,7 +32,7 @@ class NeighbourSkipper:
         self.bounds = log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return a page of records. If they all belong to other users, return blanks without reading them."""
+        """Return a page of records. If they all belong to other users, skip the read and return empty records."""
         skipped_offsets = self._skipped_offsets[partition]
         offsets = range(start, start + limit)
         if skipped_offsets.issuperset(offsets):

@@ -36,7 +36,7 @@ OpenFacts = Callable[[], AbstractAsyncContextManager[Facts]]
 
 
 class Location(NamedTuple):
-    """Where a fact is in the log, and the size of its value in bytes."""
+    """A fact's location in the log, and the size of its value in bytes."""
 
     partition: int
     offset: int
@@ -68,7 +68,7 @@ def split_batches(
 
 
 def make_missing_fact_error() -> Unavailable:
-    """Return the error for a fact that has disappeared between the two passes without an erasure."""
+    """Return the error for a fact that disappeared between the two passes without being erased."""
     return Unavailable("a fact disappeared from the log while it was being read; try again")
 
 

@@ -1,4 +1,4 @@
-"""Replay a user from a few slots, so that the cost does not grow with the tenant.
+"""Replay a user's history from a few slots, so that the cost does not grow with the tenant.
 
 The caller chooses the slots to read. Ownership and content are always taken from the log.
 """
@@ -31,7 +31,7 @@ _HEADER_BYTES = 2_000
 
 
 class ReplayTooLarge(MnemologError):
-    """A user has more data than one response should hold."""
+    """Raised when a user has too much data for one response."""
 
 
 def check_size(fact_count: int, byte_count: int = 0) -> None:
@@ -51,7 +51,7 @@ class _ReplaySize:
         self._erased_bytes = 0
 
     def add(self, fact: Fact, byte_count: int) -> None:
-        """Count a fact. Raises ReplayTooLarge if reading on would take too long."""
+        """Count a fact. Raises ReplayTooLarge if continuing would take too long."""
         if not isinstance(fact.payload, Erased):
             self._sizes[fact.slot][fact.ordinal] = byte_count
             self._stored_count += 1

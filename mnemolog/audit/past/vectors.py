@@ -20,7 +20,7 @@ _MAX_CACHED_VECTORS = 20_000
 _BATCH_TEXTS = 64
 
 VectorsByKey = Mapping[str, Sequence[float]]
-"""The vectors of memories, by the keys of their rows."""
+"""Maps each memory's row key to its vector."""
 
 
 class PastHit(NamedTuple):
@@ -76,7 +76,7 @@ class PastVectors:
         return hits
 
     def evict(self) -> None:
-        """Remove expired vectors from the cache, and the oldest if there are too many."""
+        """Remove expired vectors from the cache, and evict the oldest ones if it is full."""
         cutoff = time.monotonic() - KEEP_SECONDS
         entries = list(self._cache.items())  # Take a copy, because another thread may add vectors.
         fresh_entries = [(commitment, entry) for commitment, entry in entries if entry.used_at > cutoff]

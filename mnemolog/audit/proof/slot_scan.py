@@ -26,7 +26,7 @@ from mnemolog.domain.values.streams import fact_key, kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import SECOND
 
 _CLOCK_SKEW_MICROS = 5 * SECOND
-"""The allowance for clock skew between brokers. A larger value only makes a receipt count more remains."""
+"""The allowance for clock skew between brokers. A larger value only makes receipts more conservative."""
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class Footprint:
     values: Counter[int] = field(default_factory=Counter)
     """The number of remaining values in each partition that was searched."""
     surviving_commands: set[str] = field(default_factory=set)
-    """The commands in the erasure's slots that still have facts with content."""
+    """The commands in the erasure's slots whose facts still contain content."""
     wide: bool = False
     """Whether the erasure covers more than one stream."""
     queries: UsageFilter | None = None

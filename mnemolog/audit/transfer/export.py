@@ -102,7 +102,7 @@ async def export(
 ) -> ExportManifest:
     """Write an export into an empty folder, and return its completed manifest.
 
-    Raises Corrupt if the log is inconsistent, Unavailable if something is erased during every attempt.
+    Raises Corrupt if the log is inconsistent, or Unavailable if an erasure interferes with every attempt.
 
     1. Check every partition, and compute the heads.
     2. Write the wanted facts, merged by source. Start again if any was erased since the check.
@@ -131,7 +131,7 @@ async def export(
 
 
 def write_manifest(folder: Path, manifest: ExportManifest) -> None:
-    """Write the manifest, which completes an export."""
+    """Write the manifest, which marks the export as complete."""
     (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
 
 
@@ -228,12 +228,12 @@ def open_export(folder: Path) -> ExportManifest:
 
 
 def until(moment: Moment, predicate: Chosen) -> Chosen:
-    """Return a filter that also requires that a fact happened at this moment or earlier."""
+    """Return a filter that also excludes facts written after this moment."""
     return lambda record: moment.covers(record) and predicate(record)
 
 
 def since(moment: Moment, predicate: Chosen) -> Chosen:
-    """Return a filter that also requires that a fact happened at this moment or later."""
+    """Return a filter that also excludes facts written before this moment."""
     return lambda record: moment.precedes(record) and predicate(record)
 
 

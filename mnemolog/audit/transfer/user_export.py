@@ -75,7 +75,7 @@ async def export_user(
 async def _locate_checked(hiding: HidingReader, partition: int, partitions: int, user: UserFacts) -> list[_PlacedFact]:
     """Locate the user's facts in a partition. Raises Corrupt if a fact in one of their streams was altered or removed.
 
-    A fact that is erased during the read also seems removed, so only a difference that is found twice counts.
+    A concurrent erasure also looks like a removal, so a difference is only reported if it is found twice.
     """
     suspected: set[str] = set()
     is_of_tenant = AuditSubject(tenant=user.tenant).wants

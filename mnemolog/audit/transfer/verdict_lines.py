@@ -39,7 +39,7 @@ _SIGNS = {
     MemoryAdded.TYPE: re.compile(b'"retraction"'),
     MessageRead.TYPE: re.compile("|".join(verdicts.NAMES).encode()),
 }
-"""Patterns that a fact's JSON must contain to have a verdict. A false match only costs an extra decode."""
+"""Patterns that identify facts that may have a verdict. A false match only costs an extra decode."""
 
 
 def may_bear_verdict(record: FactRecord) -> bool:
@@ -104,7 +104,7 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
 
 
 def _map_superseded(states: verdicts.Family) -> dict[str, list[str]]:
-    """Map each message to the superseded memories that cite it and whose final replacement was removed.
+    """Map each message to the superseded memories that cite it, if their final replacement was removed.
 
     That replacement may be missing from a backup.
     """
@@ -133,7 +133,7 @@ class VerdictPlanner:
         """
 
     def take(self, record: FactRecord) -> None:
-        """Keep a fact if a line names its subject."""
+        """Keep a fact if its subject appears in the list."""
         facts = self._facts.get((record.headers["tenant"], record.headers["ce_subject"]))
         if facts is not None:
             facts.append(decode_fact(record, linked=False))

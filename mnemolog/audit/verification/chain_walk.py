@@ -7,8 +7,8 @@
 4. A tombstone must name a fact that an `Erased` has erased.
 5. For each slot, a Merkle tree over its links gives the roots that signed heads are compared with.
 
-The check needs one pass, a page at a time. Memory holds the keys of erased facts, and the links behind gaps that are
-not yet explained.
+The check needs one pass, a page at a time. It keeps the keys of erased facts in memory, along with any links that
+follow an unexplained gap.
 
 A *link* is a fact's salted hash. A fact's *version* is its number in its stream, its *ordinal* its number in its slot,
 and its *source* the position of its command.
@@ -148,7 +148,7 @@ class ChainCheck:
         return stream_state.next, stream_state.chain
 
     def find_gaps(self) -> set[tuple[int, int]]:
-        """Return the slot and ordinal of each first missing fact, as revealed by later facts or a signed head."""
+        """Return the first gap in each slot as (slot, ordinal). Later facts or signed heads reveal these gaps."""
         sizes = {slot: slot_state.tree.size for slot, slot_state in self._slots.items()}
         incomplete_slots = {slot for slot, slot_state in self._slots.items() if slot_state.waiting}
         incomplete_slots |= {slot for slot, head_sizes in self._heads.items() if sizes.get(slot, 0) < max(head_sizes)}
@@ -165,7 +165,7 @@ class ChainCheck:
             self._differences.wrong(f"{key} has a null record, but no erasure names it")
 
     def finish_streams(self) -> None:
-        """Report the versions that streams lack. This is valid even if only some streams of a slot were checked."""
+        """Report each stream's missing versions. This works even if only some streams of a slot were checked."""
         for name, stream in self._streams.items():
             if stream.waiting:
                 waiting_versions = sorted(stream.waiting)
@@ -330,7 +330,7 @@ class LogExtent:
 
     @property
     def facts(self) -> int:
-        """The number of facts without the erased ones."""
+        """The number of facts, excluding erased ones."""
         return sum(size for size, _ in self.heads.values()) - len(self.erased)
 
     @property

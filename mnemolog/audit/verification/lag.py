@@ -1,4 +1,4 @@
-"""Wait briefly for a store that lags behind the log, and count what it still lacks.
+"""Wait briefly for a store that lags behind the log, and count the facts that it is missing.
 
 A busy deployment always lags slightly, which should not make an audit incomplete. A stalled worker should.
 """
@@ -23,7 +23,7 @@ async def wait_until(has_caught_up: Callable[[], Awaitable[bool]], seconds: floa
 
 
 async def count_facts(log: Facts, partition: int, start: int, end: int) -> int:
-    """Return the number of facts between two offsets, without control records and tombstones."""
+    """Return the number of facts between two offsets, excluding control records and tombstones."""
     count = 0
     if start < end:
         async for page in pages(log, partition, start, end):

@@ -27,7 +27,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.streams import own_id
 
 _COUNTED = 1_000
-"""The limit for counting the leftovers of one erasure."""
+"""The maximum number of leftovers to count per erasure."""
 _TIMELESS = slice(14, None)
 """The part of an id that follows its timestamp, and depends only on the command."""
 _ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRange.TYPE})
@@ -39,7 +39,7 @@ class LeftoverCheck:
     def __init__(self, state: StateReader) -> None:
         self._state = state
         self._begun: dict[str, tuple[bytes, float]] = {}
-        """Maps each erasure's id to a hash of its owner and the ordinal that it erases up to."""
+        """Maps each erasure's id to a hash of its owner and an upper bound on the erased ordinals."""
         self._whole_space_command = ""  # the id of the last command that may erase a space with its sessions
         self._finished: dict[bytes, tuple[float, str]] = {}
         """For each owner or space hash, the ordinal below which nothing may remain, and the closing fact's stream."""

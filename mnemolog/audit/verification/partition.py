@@ -59,7 +59,7 @@ class ParallelVerifier(Protocol):
     """Runs parts of a verification in other processes."""
 
     async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
-        """Check the chains of a partition, as the function `walk_chains` does."""
+        """Check a partition's hash chains, like the `walk_chains` function."""
         ...
 
     async def rederive_facts(self, partition: int, to: ChainSummary) -> Sequence[tuple[DerivationCounts, Differences]]:
@@ -120,7 +120,7 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
 
 
 async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews]:
-    """Verify a partition and return the result, and the views folded from its facts.
+    """Verify a partition. Return the result and the views built from its facts.
 
     1. Check chains, versions and ordinals, and compare the roots with signed heads. If the log itself is wrong here,
        the other steps are skipped: there is nothing reliable to compare with.

@@ -2,8 +2,8 @@
 
 `audit verify` reads all of a log. This applies the same chain check, fold and comparison to some complete streams. It
 finds altered, missing and duplicated facts of a stream, and every row that differs from its facts. It cannot find
-faults that need the whole log: a stream that is gone altogether, a command that gives other facts, or a mismatch with a
-head.
+faults that need the whole log: a stream that is gone altogether, a command that produces different facts, or a mismatch
+with a head.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mnemolog.domain.values.records import FactRecord
 
 
 class StreamSubset:
-    """Verifies some streams. Pass it their facts in the log's order, from each stream's first remaining fact."""
+    """Verifies a subset of streams. Pass it their facts in log order, starting at each one's first remaining fact."""
 
     def __init__(self, project: Project, partition: int = 0, partitions: int = 1) -> None:
         """`project` returns the changes that a fact makes to the views."""

@@ -77,7 +77,7 @@ class FoldedViews:
             self.offset = record.offset + 1
 
     def indexes(self) -> MutableMapping[str, tuple[int, int]]:
-        """Return every index with the digest and the number of its members."""
+        """Return the digest and member count of every index."""
         digests = SpillingDict[tuple[int, int]]()
         for key, places in self.places.items():
             for index, score in places.values():

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class VectorCounts(NamedTuple):
-    """The number of points that were compared, and of additions, changes and removals that the index still lacks."""
+    """The number of points compared, and the number of changes that have not been indexed yet."""
 
     compared: int
     unindexed: int
@@ -60,7 +60,7 @@ class Memories:
 
 
 def memories(folded: FoldedViews) -> Memories:
-    """Return the memories in a fold."""
+    """Extract the memories from the folded views."""
     expected_vectors = SpillingDict[ExpectedVector]()
     removal_offsets = SpillingDict[int]()
     messages = SpillingDict[Scope]()
