@@ -83,7 +83,7 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
 
 
 def _adopt_installed_options(options: argparse.Namespace) -> None:
-    """Fill in missing options from the installed hooks. Raises MnemologError if those use different memories."""
+    """Fill in missing options from the installed hooks. Raises MnemologError if they use different stores."""
     path_by_values = {values: path for path, values in _list_installed()}
     if len(path_by_values) > 1:
         files = " and ".join(map(str, path_by_values.values()))
@@ -99,7 +99,7 @@ def _adopt_installed_options(options: argparse.Namespace) -> None:
 def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
     """Yield the settings files with hooks that apply in this folder, and the options that each one uses.
 
-    Raises MnemologError if a project's hooks name a server.
+    Raises MnemologError if a project's hooks specify a server.
     """
     for agent in CODING_AGENTS.values():
         user_path = agent.locate_user_settings()

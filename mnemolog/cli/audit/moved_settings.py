@@ -1,4 +1,4 @@
-"""Carry the sharing and retention settings through an export, since they are not part of the log.
+"""Include the sharing and retention settings in an export, since they are not part of the log.
 
 The import uses them to report differences. They are stored in a separate file, because earlier releases reject unknown
 fields in the manifest.

@@ -16,7 +16,7 @@ _POSITION = re.compile(r"\d+:\d+")  # epoch and offset, such as 0:17
 
 
 async def resolve_moment(settings: Settings, option: str, text: str, *, until: bool = False) -> Moment:
-    """Return the position or the time in an option. Raises BadConfiguration.
+    """Parse an option's value as a log position or a time. Raises BadConfiguration.
 
     `14:30` is read as a time, unless the log has an epoch 14. The interpretation is printed to stderr.
     """

@@ -1,4 +1,4 @@
-"""`mnemolog audit usage`: who read what, when and how often."""
+"""`mnemolog audit usage`: show who read which data, when and how often."""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ def _kill_and_restart(cleanup: ExitStack, server: ServerProcess) -> None:
 
 
 def _read_log(tenant: DemoTenant) -> Iterator[object]:
-    """Yield the records of the demo's folder, as a consumer of Kafka would decode them."""
+    """Yield the demo folder's records, as a Kafka consumer would decode them."""
     for line in run("log", "show", "--last", "1000", "--json", *tenant.options).splitlines():
         record = json.loads(line)
         value = None if record["value"] is None else json.dumps(record["value"])

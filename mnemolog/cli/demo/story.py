@@ -111,14 +111,14 @@ class Story:
         self._memory.conversation("monday", user=USER).add("user", statement)
         print_detail(f"On Monday, Ann says {statement!r}")
 
-        # Disable statements, or the message would be recalled for any question.
+        # Disable statements, because the message would otherwise be recalled for any question.
         context = self._memory.context(question, user=USER, statements=False)
         print_detail(f"On Friday, she asks {question!r} The prompt gets:")
         for item in context.items:
             print_detail(f"- {item.text}{' (pinned, so every prompt has it)' if item.pinned else ''}")
 
     def show_crash(self, kill_and_restart: Callable[[], None]) -> None:
-        """Show that a write survives a kill right after its acknowledgement."""
+        """Show that an acknowledged write survives if the server is killed right away."""
         self.begin_step("A kill -9 loses nothing")
         written = self._memory.add("Ann prefers morning deliveries.", user=USER)
         before = self._describe_data()

@@ -65,5 +65,5 @@ async def open_audit(
             prove_erasure=partial(prove_erasure, settings, target),
         )
         yield build_services(backend).audit, operator_context(tenant or "")
-    # A query that found nothing is not recorded: it may name an erased person, or a tenant that does not exist.
+    # Don't record a query that found nothing, since it may contain an erased user's name or an unknown tenant.
     await store_reads(settings, [record for record in recorder.take() if record.found])

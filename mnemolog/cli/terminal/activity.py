@@ -1,4 +1,4 @@
-"""Show on a terminal that a silent command is still working.
+"""Show a status line in the terminal while a command is working without output.
 
 We wrap the standard streams to detect output, so commands don't have to report their own progress. After a short
 silence, a thread shows a status line on stderr, and erases it before the next output. Progress bars redraw constantly,

@@ -28,7 +28,7 @@ _SPACE = re.compile(r"[\s,]*")
 
 
 class Document(NamedTuple):
-    """An object, or the reason why it is invalid. `whole` is set if the file was parsed as one document."""
+    """A parsed object, or the reason why it is invalid. `whole` is set if the file was parsed as one document."""
 
     line: int
     value: Any = None
@@ -37,7 +37,7 @@ class Document(NamedTuple):
 
 
 def documents(lines: Iterator[str]) -> Iterator[Document]:
-    """Yield the objects in the lines of a file."""
+    """Parse a file's lines and yield the objects."""
     numbered = ((number, line) for number, line in enumerate(lines, 1) if not _is_comment(line))
     head = list(islice(numbered, 2))
     if not head:

@@ -29,7 +29,7 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
 
 
 def line(*parts: tuple[str, str]) -> None:
-    """Print styled texts in one line, cut to the terminal's width."""
+    """Print styled text on one line, truncated to the terminal's width."""
     from rich.console import Console
     from rich.text import Text
 
@@ -45,7 +45,7 @@ def escape_controls(line: str) -> str:
 
 
 def strip_controls(text: str) -> str:
-    """Replace the control characters in untrusted text, which a terminal would otherwise obey."""
+    """Replace the control characters in untrusted text, so that the terminal doesn't interpret them."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c in _JOINERS else "\N{REPLACEMENT CHARACTER}" for c in text)
