@@ -47,7 +47,7 @@ class ErasedPoints:
         await self._log.close()
 
     async def __call__(self) -> NotPurged:
-        """Return how many points await removal, and since when. During an outage, return the last known result."""
+        """Return how many points await removal and when the wait began. During an outage, return the last result."""
         try:
             for partition in range(len(self._offsets)):
                 await self._read_removals(partition)

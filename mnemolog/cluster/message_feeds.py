@@ -85,7 +85,7 @@ class MessageFeeds:
                 del self._feeds[partition]
 
     def serve_searchers(self, indexer: MessageIndexer, partition: int, records: Sequence[FactRecord]) -> None:
-        """Prioritise new messages from users who search. If the feed is behind, `indexer` embeds them instead."""
+        """Prioritise new messages from users who have searched. If the feed is behind, `indexer` embeds them."""
         feed = self._feeds.get(partition)
         if feed is None or feed.count_backlog() > BATCH_MESSAGES:
             indexer.follow(partition, records)
@@ -93,11 +93,11 @@ class MessageFeeds:
             feed.hurry(records[-1].offset + 1)
 
     def is_keeping_up(self) -> bool:
-        """Return whether new messages are being embedded promptly without a request."""
+        """Return whether the feeds are keeping up with new messages."""
         return bool(self._feeds) and self.count_backlog() <= BATCH_MESSAGES
 
     def count_backlog(self) -> int:
-        """Return how many messages of this worker's partitions are waiting. Any thread may call this."""
+        """Return how many messages are waiting in this worker's partitions. Thread-safe."""
         return sum(feed.count_backlog() for feed in list(self._feeds.values()))
 
     def _get_index(self) -> QdrantVectors:
