@@ -37,7 +37,7 @@ class PendingCommand(NamedTuple):
 
 
 def fail_callers(commands: Iterable[PendingCommand], reason: str) -> None:
-    """Fail these callers with Unavailable."""
+    """Raise Unavailable in these waiting callers."""
     futures = (
         (command.loop, future)
         for command in commands
@@ -94,7 +94,7 @@ class PendingCallers:
         settle(settlements)
 
     def fail_all(self, reason: str) -> None:
-        """Fail all callers with Unavailable."""
+        """Raise Unavailable in all waiting callers."""
         for waiting in self._waiting.values():
             fail_callers(waiting, reason)
         self._waiting.clear()
@@ -131,7 +131,7 @@ class PendingQueue:
         self.wake()
 
     def wake(self) -> None:
-        """Make a waiting `take` return."""
+        """Wake up a blocked `take` call."""
         self._commands.put(None)
 
     @property

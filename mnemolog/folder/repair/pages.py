@@ -26,7 +26,7 @@ _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
 _CONSTANTS = {0: None, 8: 0, 9: 1}
 """Serial types that encode the value itself, and take no bytes."""
 _FIRST_BLOB_TYPE = 12
-"""From this value, even serial types are blobs and odd ones are text, of `(type - 12) // 2` bytes."""
+"""From this value upwards, even serial types are blobs and odd ones are text, of `(type - 12) // 2` bytes."""
 _MORE_BYTES = 0x80  # set in every varint byte except the last
 _UNREADABLE = (ValueError, IndexError, struct.error)
 SCHEMA = "sqlite_master"
@@ -41,7 +41,7 @@ class Record(NamedTuple):
 
 @dataclass(slots=True)
 class FileDamage:
-    """The unreadable pages with their tables, and how many frames of the write-ahead log are damaged."""
+    """Maps unreadable pages to their tables, and counts the damaged frames in the write-ahead log."""
 
     pages: dict[int, str] = field(default_factory=dict)
     frames: int = 0
@@ -77,7 +77,7 @@ class PageFile:
         return page
 
     def _index_log(self) -> None:
-        """Index the committed WAL frames. Unlike SQLite, we only lose one page to a damaged frame.
+        """Index the committed WAL frames. A damaged frame only costs us one page, unlike in SQLite.
 
         These byte ranges are used:
 
@@ -288,7 +288,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
 
 
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """Return a varint and the offset after it. Raises ValueError for nine bytes, which our numbers never need."""
+    """Return a varint and the offset after it. Raises ValueError for a nine-byte varint, which we never need."""
     number = 0
     for position in range(start, start + 8):
         number = number << 7 | data[position] & 0x7F

@@ -33,7 +33,7 @@ POLL_SECONDS = 0.05
 
 
 class SweepWait:
-    """A caller's deadline for the sweep, starting from the first `SWEEPING` reply."""
+    """Limits how long a caller waits for the sweep, counting from the first `SWEEPING` reply."""
 
     def __init__(self, timeout_seconds: float) -> None:
         self._timeout_seconds = min(timeout_seconds, WAIT_SECONDS)

@@ -31,14 +31,14 @@ from mnemolog.version import read_version
 CHANNEL, ADDRESS, SOCKET = "channel", "address.json", "socket"
 LOOPBACK = "127.0.0.1"
 
-# Operations of the holder itself. All others are use cases.
+# The holder's built-in operations. Any other operation is a use case.
 OPEN = "folder.open"
 """Apply the folder's stored settings, and return the caller's tenant."""
 FINISH_ERASURES = "folder.finish_erasures"
 HAND_OVER = "folder.hand_over"
 DESCRIBE_MODEL = "folder.describe_model"
 EXPLAIN_MODEL_FAILURE = "folder.explain_model_failure"
-"""Return why the embedding model or index failed to load, or "" if it has not failed."""
+"""Explain why the embedding model or index failed to load, or return ""."""
 LEARN_WHEN_IDLE = "folder.learn_when_idle"
 APPEND = "folder.append"
 """Decide commands that the operator has encoded."""
