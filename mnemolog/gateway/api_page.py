@@ -31,7 +31,7 @@ class _Route(NamedTuple):
 
 
 def render_page(document: dict[str, Any]) -> str:
-    """Return an OpenAPI document as an HTML page."""
+    """Render an OpenAPI document as an HTML page."""
     routes_by_tag: dict[str, list[_Route]] = defaultdict(list, {tag: [] for tag in _FIRST_TAGS})
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
@@ -138,7 +138,7 @@ def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
     limits = [text.format(form[keyword]) for form in forms for keyword, text in _LIMITS.items() if keyword in form]
     default = [f"default {json.dumps(schema['default'], ensure_ascii=False)}"] if "default" in schema else []
 
-    # Use the first description: the field's own, an alternative's, or the array items'.
+    # Use the first description that we find on the field, its alternatives or its array items.
     described = [*forms, *(form["items"] for form in forms if isinstance(form.get("items"), dict))]
     description = next((form["description"] for form in described if form.get("description")), "")
     return (
@@ -148,7 +148,7 @@ def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
 
 
 def _render_type(schema: Schema) -> str:
-    """Return a type as HTML, such as `array of (string | null)`. A named type links to its section."""
+    """Render a type as HTML, such as `array of (string | null)`. A named type links to its section."""
     if "$ref" in schema:
         name = escape(_get_name(schema))
         return f'<a href="#type-{name}">{name}</a>'

@@ -63,7 +63,7 @@ RenderMetrics = Callable[[], Awaitable[bytes]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """The dependencies of the handlers. `clock()` returns µs since 1970, and `entropy(n)` returns n random bytes."""
+    """The handlers' shared dependencies. `clock()` returns µs since 1970, and `entropy(n)` returns n random bytes."""
 
     services: Services
     settings: GatewaySettings

@@ -1,7 +1,7 @@
 """`/`, `/health/live`, `/health/ready` and `/metrics`: the process's liveness, readiness and metrics.
 
-The metrics are totals of all tenants, so tenants' credentials are not accepted: they would reveal how much others write
-(guarantee 8). The operator sets a separate token for them.
+The metrics are totals across all tenants, so tenants' credentials are not accepted: they would reveal how much others
+write (guarantee 8). The operator sets a separate token for them.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ async def live(call: Call) -> Response:
 
 
 async def home(call: Call) -> Response:
-    """Show the console, or, if it is disabled, a page with the server's state and links."""
+    """Show the console. If it is disabled, show a status page with links instead."""
     if call.gateway.settings.console:
         return files.file(call.request, files.PAGE)
     reasons = await call.services.health.find_faults()

@@ -53,7 +53,7 @@ class MonitoringMiddleware:
         self._watcher = watcher
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request on, and report the response."""
+        """Forward a request to the app, and record metrics for the response."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
@@ -65,7 +65,7 @@ class MonitoringMiddleware:
             other_headers = [(name, value) for name, value in headers if name != b"traceparent"]
             scope["headers"] = [*other_headers, (b"traceparent", observation.trace.encode())]
 
-        # This status is recorded if the app ends before it has begun a response.
+        # This status is recorded if the app exits without starting a response.
         status = _SERVER_ERROR
         command = ""
 
@@ -91,7 +91,7 @@ def _get_header(headers: list[tuple[bytes, bytes]], header_name: bytes) -> str:
 
 
 def _normalize_method(method: str) -> str:
-    """Return a known HTTP method or OTHER, since a caller may send any word."""
+    """Map unknown HTTP methods to OTHER, since a caller may send any string."""
     return method if method in {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} else "OTHER"
 
 

@@ -64,7 +64,7 @@ class Problem(ProblemDetails):
 
 
 def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
-    """Return the OpenAPI document of these operations."""
+    """Return the OpenAPI document for these operations."""
     schemas: dict[str, Any] = {}
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:

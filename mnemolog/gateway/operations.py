@@ -1,4 +1,4 @@
-"""`Operation`: a route with its description. The app and the OpenAPI document are built from them."""
+"""Define `Operation`, which describes a route. Both the app and the OpenAPI document are built from operations."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Parameter(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """One method on one path.
+    """An HTTP method and path, with its handler and documentation.
 
     1. `operation_id` is published and never changes: generated clients name their functions after it.
     2. A credential needs one of `rights`. If there are none, any credential is accepted.

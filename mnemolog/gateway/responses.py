@@ -29,13 +29,13 @@ def answer(value: Any, status: int = 200, headers: Mapping[str, str] | None = No
 
 
 def answer_no_content() -> Response:
-    """Return an empty response, 204."""
+    """Return a 204 No Content response."""
     return Response(status_code=204)
 
 
 _API = "/api/v2"
 _NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())}) - {"audit"}
-"""The first segments of the paths whose errors follow RFC 9457. `/audit` keeps the format that it was released with."""
+"""The path prefixes whose errors follow RFC 9457. `/audit` keeps its original error format."""
 PROBLEM = "application/problem+json"
 
 

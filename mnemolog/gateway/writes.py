@@ -1,4 +1,4 @@
-"""The headers that give read-your-writes consistency.
+"""The headers that provide read-your-writes consistency.
 
 Every response to a write, even an error, has the header `Mnemolog-Command`, and `Mnemolog-Position` once the position
 is known. A read that sends such a position waits until the views have reached it.
@@ -52,7 +52,7 @@ async def honour_positions(call: Call) -> None:
         raise invalid(message, "header", "Mnemolog-Position")
 
     wait = call.gateway.settings.position_wait
-    # All positions share one deadline, so naming more of them does not lengthen the wait.
+    # All positions share one deadline, so sending more of them does not extend the wait.
     deadline = asyncio.get_running_loop().time() + wait
     for slot, position in positions:
         await _wait_for_position(call.gateway, slot, position, deadline, wait)

@@ -37,7 +37,7 @@ def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
 
 
 def labels_of(host: str) -> list[str] | None:
-    """Split a `Host` header's name into labels, or return None if it is invalid. An IP address is one label."""
+    """Split a host name into DNS labels, or return None if it is invalid. An IP address counts as one label."""
     match = _HOST.fullmatch(host.strip().lower())
     if match is None:
         return None

@@ -1,7 +1,7 @@
 """`POST /oauth/token`: OAuth2 client credentials, in the body or as HTTP Basic.
 
 1. Several tenants may have a client with the same id. The secret, compared in constant time, decides which one it is.
-2. A secret in Basic is tried as it is, then percent-decoded, because SDKs encode it differently.
+2. An HTTP Basic secret is tried unchanged and then percent-decoded, because SDKs encode it differently.
 3. Errors use the OAuth2 format, and always have a body.
 """
 

@@ -1,7 +1,7 @@
-"""Tell the clients of `/mcp` where people sign in (RFC 9728), so that a user needs to configure only the URL.
+"""Tell `/mcp` clients where to sign in (RFC 9728), so that users only need to configure the URL.
 
-1. The 401 names the metadata and the scope; the metadata names the issuer. Without a scope, some clients request all of
-   the issuer's scopes.
+1. A 401 response gives the scope and the metadata URL, and the metadata gives the issuer. Without a scope, some clients
+   request all of the issuer's scopes.
 2. Clients reject metadata whose `resource` differs from their configured URL, query included. So `resource` is built
    from the request, and the query is part of the metadata's own URL.
 """

@@ -3,7 +3,7 @@
 The files contain no data. The page loads the signed-in user's data from `/console/api`.
 
 Browsers revalidate the page each time, but cache the other files, whose URLs contain a hash of all files. During a
-rolling upgrade, a request can reach a gateway with another hash, so each gateway answers for any hash.
+rolling upgrade, a request can reach a gateway with a different hash, so gateways accept any hash.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ HEADERS: Mapping[str, str] = {
     "cross-origin-opener-policy": "same-origin",
     "cross-origin-resource-policy": "same-origin",
 }
-"""Headers of every response below `/console`."""
+"""Headers sent with every response under `/console`."""
 
 
 @cache
@@ -67,7 +67,7 @@ def file(request: Request, name: str) -> Response:
 
 
 def routes() -> list[Route]:
-    """Return the routes of all files."""
+    """Return the routes that serve the console's files."""
 
     async def page(request: Request) -> Response:
         return file(request, PAGE)

@@ -79,7 +79,7 @@ class PendingLogin(NamedTuple):
 
 
 class IssuerLogin:
-    """Starts and finishes sign-ins at a gateway's issuer."""
+    """Starts and finishes sign-ins with the gateway's OIDC issuer."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway

@@ -1,1 +1,1 @@
-"""The routes of the DataRobot SDK, below `/api/v2`."""
+"""The routes used by the DataRobot SDK, under `/api/v2`."""

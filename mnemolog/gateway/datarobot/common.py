@@ -1,4 +1,4 @@
-"""Helpers shared by the routes below `/api/v2`, and the `version/` route.
+"""Helpers shared by the routes under `/api/v2`, and the `version/` route.
 
 Fields named here are in camel case; a caller's own JSON is passed on unchanged. Lists are returned in pages of at most
 100.
@@ -38,24 +38,24 @@ async def version(call: Call) -> Response:
 
 
 def parse_paging(parameters: dict[str, list[str]]) -> Paging:
-    """Read `offset` and `limit` of a query."""
+    """Read the `offset` and `limit` query parameters."""
     offset = parsing.parse_int(parameters, "offset", least=0)
     limit = parsing.parse_int(parameters, "limit", least=1, most=PAGE)
     return Paging(offset or 0, PAGE if limit is None else limit)
 
 
 def render_page(items: Sequence[Mapping[str, Any]], page: Paging, total: int) -> Response:
-    """Return a page of a list."""
+    """Return one page of results."""
     return answer({"items": list(items), "offset": page.offset, "limit": page.limit, "total": total})
 
 
 def space_id(call: Call) -> str:
-    """Return the id of the space in the path."""
+    """Return the space id from the request path."""
     return normalize_id(call.request.path_params["space"], SPACE)
 
 
 def session_ref(call: Call) -> SessionRef:
-    """Return the session in the path."""
+    """Return the session identified by the request path."""
     return SessionRef(space_id(call), normalize_id(call.request.path_params["session"], SESSION))
 
 

@@ -61,7 +61,7 @@ async def update(call: Call) -> Response:
 
 
 async def update_batch(call: Call) -> Response:
-    """Change up to 200 events atomically. Raises ServiceError if an event is named twice."""
+    """Change up to 200 events atomically. Raises ServiceError if an event is listed twice."""
     items = await _parse_batch(call)
     changes = take_each(EVENT_CHANGE, items, "body", "events")
     sequence_ids: set[int] = set()
@@ -83,7 +83,7 @@ async def delete(call: Call) -> Response:
 
 
 async def list_events(call: Call) -> Response:
-    """List events by sequence id: a page, or the last n. Raises ServiceError for `lastN` with `offset`."""
+    """List a page of events, or the last N, in sequence order. Raises ServiceError for `lastN` with `offset`."""
     parameters = parsing.query(call.request)
     page = parse_paging(parameters)
     last_count = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)

@@ -23,7 +23,7 @@ NEW_SESSION = Shape(
 )
 SESSION_CHANGE = Shape(commands.SessionChange, _FIELDS)
 _VERSION = re.compile(r'(?:W/)?"([0-9]{1,18})"|([0-9]{1,18})')
-"""A version in `If-Match`: `3`, `"3"` or `W/"3"`."""
+"""Matches a version in `If-Match`, such as `3`, `"3"` or `W/"3"`."""
 _SHORTEST_SEARCH = 3
 
 
@@ -42,7 +42,7 @@ async def create(call: Call) -> Response:
 
 
 async def list_sessions(call: Call) -> Response:
-    """List the sessions of a memory space by creation time.
+    """List a memory space's sessions, sorted by creation time.
 
     Raises ServiceError if the `description` to search for is too short.
     """
@@ -67,7 +67,7 @@ async def read(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Change a session. Each change increases its version by one. A body without known fields changes nothing."""
+    """Update a session and increment its version. A body without known fields has no effect."""
     ref = session_ref(call)
     document = await parsing.parse_body(call)
     version = _parse_if_match(call)
@@ -78,7 +78,7 @@ async def update(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Soft-delete a session with its events."""
+    """Soft-delete a session and its events."""
     await call.services.sessions.delete(call.context, session_ref(call))
     return answer_no_content()
 

@@ -36,7 +36,7 @@ async def create(call: Call) -> Response:
 
 
 async def list_spaces(call: Call) -> Response:
-    """List the memory spaces that the caller may see, by creation time.
+    """List the memory spaces visible to the caller, sorted by creation time.
 
     With a deduplication key, list only the caller's own.
     """
@@ -53,7 +53,7 @@ async def read(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Change a memory space: null clears a field. A body without known fields changes nothing."""
+    """Update a memory space. A null value clears a field, and a body without known fields has no effect."""
     identifier = space_id(call)
     document = await parsing.parse_body(call)
     if not SPACE_CHANGE.fields(document):
@@ -63,7 +63,7 @@ async def update(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Soft-delete a memory space with its sessions and their events."""
+    """Soft-delete a memory space, including its sessions and their events."""
     await call.services.spaces.delete(call.context, space_id(call))
     return answer_no_content()
 

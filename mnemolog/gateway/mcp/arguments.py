@@ -52,7 +52,7 @@ class CarefulServer(MCPServer[Any]):
 
 
 def _find_unknown(arguments: Mapping[str, Any], parameters: Sequence[str]) -> list[str]:
-    """Return the names of unknown arguments. Empty values are skipped, since clients send them for omitted ones."""
+    """Return the names of unknown arguments. Skip empty values, which clients send for omitted arguments."""
     return [name for name, value in arguments.items() if name not in parameters and value not in (None, "", [], {})]
 
 

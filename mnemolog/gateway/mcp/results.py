@@ -17,7 +17,7 @@ Claude Code accepts 25,000 tokens. Across writing systems, bytes predict tokens 
 """
 MAX_ITEMS = 50
 _ENVELOPE_BYTES = 500
-"""Room for the fields of a result around its list of excerpts."""
+"""The space reserved for a result's fields other than its excerpts."""
 
 
 class Excerpt(BaseModel, from_attributes=True):
@@ -42,7 +42,7 @@ E = TypeVar("E", bound=Excerpt)
 
 
 def fit_results(kind: type[E], sources: Iterable[object], start: int = 0) -> list[E]:
-    """Convert sources to excerpts that fit in `MAX_BYTES` together. Only the longest are cut, to a common length.
+    """Convert sources to excerpts that fit in `MAX_BYTES` together. The longest are truncated to the same length.
 
     Texts are shown from position `start`.
     """

@@ -56,7 +56,7 @@ class _Owner(RequestModel):
 
 
 async def answer_message(call: Call) -> Response:
-    """Handle one MCP message for the user and the agent that the URL or the credential names.
+    """Handle one MCP message for the user and agent given by the URL or the credential.
 
     Raises Problem for an invalid `retire`, or if the MCP package is missing or too old.
     """
@@ -164,7 +164,7 @@ def _replay_body(content: bytes) -> Receive:
 
 
 class _ServiceCalls:
-    """Runs the tools' calls on this server's services, with the rights of the request."""
+    """Runs tool calls against this server's services, with the request's rights."""
 
     def __init__(self, call: Call) -> None:
         self._call = call

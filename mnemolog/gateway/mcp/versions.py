@@ -9,7 +9,7 @@ _OLDEST_MCP = (2, 3)
 
 
 def explain_old_mcp() -> str | None:
-    """Return a message if the installed `mcp` is too old for the tools, as when another library pins it."""
+    """Return a message if the installed `mcp` is too old for the tools, for example because another library pins it."""
     try:
         version = metadata.version("mcp")
     except metadata.PackageNotFoundError:

@@ -1,1 +1,1 @@
-"""Routes that belong to no SDK: commands, audits, erasures and signing keys."""
+"""mnemolog's native routes: commands, audits, erasures and signing keys."""

@@ -13,10 +13,10 @@ ChatResult = Literal["answered", "not-stored", "caller-left", "model-refused", "
 
 
 class ChatMetrics(Protocol):
-    """Records the requests of the chat route."""
+    """Records metrics for chat requests."""
 
     def record_chat(self, result: str, added_seconds: float) -> None:
-        """Record how a request ended, and the time that mnemolog added before and after the model."""
+        """Record how a request ended, and mnemolog's overhead before and after the model call."""
         ...
 
     def record_cache_marking(self, result: str) -> None:
@@ -26,7 +26,7 @@ class ChatMetrics(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Chat:
-    """The model of the chat route, and its metrics."""
+    """The chat route's language model and metrics."""
 
     model: ChatModel
     metrics: ChatMetrics

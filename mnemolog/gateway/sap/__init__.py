@@ -1,1 +1,1 @@
-"""The routes of the SAP SDK, below `/v1`."""
+"""The routes used by the SAP SDK, under `/v1`."""

@@ -4,7 +4,7 @@ Grammar: `filter = term *( "and" term )`, `term = field "eq" text / "contains(" 
 case-sensitive, and a quote in a text is doubled. Texts may contain anything, even ` and ` or brackets, so a tokenizer
 is needed.
 
-1. An error names its position. An invalid filter is always refused, never partly applied.
+1. Errors include their position. An invalid filter is always refused, never partly applied.
 2. Two `eq` conditions with different values for the same field match nothing, so the filter is None.
 3. `$top` has no upper limit.
 4. A filter has at most 50 conditions, because each `contains` reads all texts of its scope.
@@ -30,7 +30,7 @@ _TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _OPTIONS = ("$filter", "$top", "$skip", "$count")
 _MAX_ROWS = (1 << 53) - 1
-"""The value used for a `$top` or `$skip` of 16 or more digits, which we never parse."""
+"""A `$top` or `$skip` with 16 or more digits is replaced by this value instead of being parsed."""
 _MOST_CONDITIONS = 50
 
 
