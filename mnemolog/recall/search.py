@@ -95,12 +95,12 @@ class ScopedSearch:
         return [FoundMemory(hit.memory, hit.score) for hit in answer.hits]
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
-        """Return the best memories for a query, by meaning and words."""
+        """Return the best memories for a query, using semantic and keyword search."""
         with share_wait_budget():
             return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
-        """Return the result that `find` would have given in the past, without the memories that were erased since."""
+        """Return the result that `find` would have given in the past, excluding memories that were later erased."""
         with share_wait_budget():
             return await self._memories.find_past(
                 self._find_partition(scope), scope, question, self._encode(question.text), past
@@ -183,7 +183,7 @@ class ScopedSearch:
         return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
 
     async def wind_down(self) -> None:
-        """Keep embedding the waiting messages briefly. Call this before a short-lived process exits."""
+        """Allow a short time to embed the queued messages. Call this before a short-lived process exits."""
         await asyncio.gather(self._indexing.wind_down(self._wait), self._calibrator.wait(self._wait))
 
     def measure_cache(self) -> int:
@@ -191,11 +191,11 @@ class ScopedSearch:
         return self._words.size + self._messages.size
 
     def count_backlog(self) -> int:
-        """Return how many messages this process is still going to embed."""
+        """Return the number of messages that this process has yet to embed."""
         return self._indexing.count_backlog()
 
     def explain_lag(self) -> str:
-        """Explain why semantic search is lagging, or return "" if this process knows of no reason."""
+        """Explain why semantic search is lagging, or return "" if there is no known reason."""
         return self._behind()
 
     async def _require_index(self, partition: int) -> None:

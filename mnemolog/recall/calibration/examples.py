@@ -27,7 +27,7 @@ class Examples(NamedTuple):
     kinds: NDArray[np.bool_]
 
     def flag(self, *sections: str) -> NDArray[np.bool_]:
-        """Return which sentences are in one of these sections."""
+        """Return a mask of the sentences in any of these sections."""
         return np.isin(self.sections, sections)
 
 
@@ -66,7 +66,7 @@ def read_examples() -> Examples:
 
 
 def read_frames() -> list[Frames]:
-    """Return the frames of each language."""
+    """Return the sentence templates for each language."""
     languages = tomllib.loads(_FRAMES_FILE.read_text(encoding="utf-8"))
     return [Frames(**{name: _split(texts) for name, texts in language.items()}) for language in languages.values()]
 

@@ -98,7 +98,7 @@ def _encode_in_batches(embedder: Embedder, texts: Sequence[str], on_progress: Ca
 
 
 def _list_stored_tokens(message: Encoding) -> Matrix:
-    """Return a message's token vectors as they are stored, reduced to their signs. Return zeros if it has none."""
+    """Return a message's token vectors in their stored form (signs only), or zeros if it has none."""
     dimension = message.tokens.vectors.shape[1] if message.tokens else len(message.vector)
     # A token has one bit for each dimension, rounded up to whole bytes.
     packed = np.frombuffer(pack_tokens(message.tokens), np.uint8).reshape(-1, -(-dimension // 8))

@@ -46,7 +46,7 @@ class Exchanges(NamedTuple):
 
 
 def flag_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDArray[np.int64]) -> Mask:
-    """Flag the messages that continue the previous message's exchange. Messages must be in chat order.
+    """Flag the messages that belong to the same exchange as the previous one. Messages must be in chat order.
 
     `follows` and `same_speaker` compare each message with the previous one.
     """
@@ -110,7 +110,7 @@ def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
 
 
 def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.int64]:
-    """Number the texts for deduplication, treating questions as duplicates only if their replies match too."""
+    """Assign each text a number for deduplication. Questions are only duplicates if their replies match too."""
     places, starts, ends = exchanges
     depths = np.arange(len(places)) - np.repeat(starts, ends - starts)
     # Hash each exchange. The factors make the hash order-dependent, and are odd so that overflow loses no bits.

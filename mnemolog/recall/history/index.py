@@ -54,7 +54,7 @@ class MessageIndex:
         self._hidden_below = 0
         """While the owner is being erased, rows below this ordinal are hidden. Otherwise 0."""
         self._requests = self._served_requests = 0
-        """Counts the refresh requests made and served, so that concurrent searches can share one read."""
+        """Counters for requested and completed refreshes, which let concurrent searches share one read."""
         self._clear()
 
     def _clear(self) -> None:
@@ -75,7 +75,7 @@ class MessageIndex:
     def _set_table(self, table: MessageTable, spans: Mapping[Span, slice]) -> None:
         self._table = table
         self.vectors = self._all_vectors.open_table(self._partition, self.scope, table, spans)
-        """The vectors of the table. Use them only while it is open."""
+        """The table's vectors. Only use them while the table is locked."""
         self.probes = Probes(table, self.vectors)
         self.logs = LogFinder()
         self.secrecy: dict[int, float] = {}

@@ -17,9 +17,9 @@ from mnemolog.recall.language.wording import split_words
 
 _READ_CHARACTERS = 2_000
 _LEAST_ENTRIES, _LEAST_VARIED_ENTRIES = 5, 12
-"""How many entries make a log. More are needed if the words vary as well as the numbers."""
+"""The minimum number of entries in a log. More are needed if the words vary as well as the numbers."""
 _LEAST_WORDS, _WORD_SHARE, _LENGTH_SLACK = 2, 0.65, 0.25
-"""How similar log entries must be: the words that they share, and how much their lengths may differ."""
+"""The minimum number and fraction of words that log entries must share, and the allowed length difference."""
 
 
 class _Shortfall(NamedTuple):

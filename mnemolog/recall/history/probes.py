@@ -95,13 +95,13 @@ class Probes:
         values = match_tokens(probes[:, :-1], [tokens.get(place, b"") for place in places.tolist()]) + probes[:, -1]
         values[~self._table.embedded[places]] = np.nan
 
-        # Tokens alone are unreliable: any rare name looks like a password, and ordinary words need context.
+        # Token scores alone are unreliable: any rare name looks like a password, and ordinary words need context.
         whole = await self._probe_whole(places, calibration.message_probes[[SECRET]])
         values[:, SECRET] = WEIGHTS.whole_secret * whole[:, 0] + WEIGHTS.token_secret * values[:, SECRET]
         return values
 
 
 def _discount_secrecy(values: Matrix) -> Matrix:
-    """Reduce, in place, the secrecy of messages that state a fact or change, such as getting the keys to a house."""
+    """Lower the secrecy score of messages that state a fact or change, such as getting house keys. Works in place."""
     values[:, SECRET] -= np.maximum(values[:, [LASTING, CHANGE]], 0) @ WEIGHTS.secret_discounts
     return values

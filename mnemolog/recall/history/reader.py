@@ -58,7 +58,7 @@ class HitReader:
         )
 
     async def read(self, places: Sequence[int]) -> Rows:
-        """Read messages by position. Hidden ones map to None, including any others that were found to be withdrawn."""
+        """Read messages by position. Hidden messages map to None, as do any others found to be withdrawn."""
         unread = [place for place in dict.fromkeys([*places, *self._expected]) if place not in self._rows]
         new_rows = await self._read_new(unread) if unread else {}
         self._rows |= new_rows

@@ -94,7 +94,7 @@ class History:
         return place not in self.probes.values and not self.table.by_assistant[place]
 
     def _is_asked_secret(self, place: int, question: MessageRow | None) -> bool:
-        """Return whether a reply is a secret because of its question, as "I think it's tulip" may be."""
+        """Return whether a reply such as "I think it's tulip" answers a request for a secret."""
         if question is None:
             return False
         has_sure_kind = self.probes.values[place][TOLD_KINDS].max() >= WEIGHTS.sure_kind

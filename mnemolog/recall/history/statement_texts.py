@@ -1,4 +1,4 @@
-"""Find the part of a message that is about its writer."""
+"""Extract the part of a message that describes its author."""
 
 from __future__ import annotations
 

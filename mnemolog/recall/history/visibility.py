@@ -1,4 +1,4 @@
-"""Determine which messages a search may return, as far as possible without reading their rows."""
+"""Determine which messages a search may return, based on what is known without reading their rows."""
 
 from __future__ import annotations
 

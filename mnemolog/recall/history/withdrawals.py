@@ -47,7 +47,7 @@ class Withdrawals:
         self._scope = scope
         self._table = table
         self._met_ids: dict[str, set[str]] = defaultdict(set)
-        """The withdrawn messages seen so far for each undo that is not yet considered large."""
+        """Maps each undo that is not yet considered large to the withdrawn messages seen so far."""
         self._large_undos: dict[str, _LargeUndo] = {}
 
     async def list_places(self) -> list[int]:

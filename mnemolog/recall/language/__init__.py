@@ -1,1 +1,1 @@
-"""Read words, dates and passages, in each supported language."""
+"""Parse words, dates and passages in each supported language."""

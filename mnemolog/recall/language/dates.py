@@ -18,7 +18,7 @@ from mnemolog.projections.words.splitting import normalize_text
 from mnemolog.recall.language.lists import CHINESE, ENGLISH, JAPANESE, Language
 
 Days = tuple[date, date]
-"""The first day, and the day after the last."""
+"""A range of dates, with an exclusive end."""
 
 _DAY, _WEEK, _MONTH, _YEAR, _WEEKEND = range(5)
 """The units, in the order of `Language.units`."""
@@ -29,7 +29,7 @@ _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
 _WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
 _UNITS_AGO = {"this": 0, "before_last": 2}
 _OPEN_KINDS = frozenset({"today", "this", "weekday"})
-"""The kinds of mention that may refer to the future."""
+"""The kinds of time expression that may refer to the future."""
 _MOST_MENTIONS = 4
 _ORDINALS = """first second third fourth fifth sixth seventh eighth ninth tenth eleventh twelfth thirteenth fourteenth
     fifteenth sixteenth seventeenth eighteenth nineteenth twentieth""".split()  # noqa: SIM905 -- like the languages
@@ -59,7 +59,7 @@ class TimeMentions(NamedTuple):
     last_time: bool = False
     is_past: bool = True
     names_days: bool = False
-    """Whether the mentions are dates with a day, such as "13 March"."""
+    """Whether the query mentions specific days, such as "13 March"."""
 
 
 class Grammar:
@@ -87,11 +87,11 @@ class Grammar:
         return {kind: self._compile(pattern) for kind, pattern in self._language.coming.items()}
 
     def read_count(self, text: str) -> int:
-        """Return the number that a `<count>` has matched."""
+        """Convert the text matched by `<count>` to a number."""
         return int(text) if text.isdigit() else self.numbers["count"][text] + 1
 
     def read_day(self, text: str) -> int:
-        """Return the number that a `<day>` has matched."""
+        """Convert the text matched by `<day>` to a number."""
         return self._day_words.get(text) or int(text)
 
     def _compile(self, pattern: str) -> re.Pattern[str]:

@@ -1,4 +1,4 @@
-"""Find texts that mention a date, such as "My appointment is on March 13th", whenever they were written."""
+"""Find texts that mention a date, such as "My appointment is on March 13th", regardless of when they were written."""
 
 from __future__ import annotations
 

@@ -19,10 +19,10 @@ _PAST_KINDS = frozenset(
     {"today", "yesterday", "two_days_ago", "three_days_ago", "ago"}
     | {"last_weekday", "weekday_of_last_week", "weekday_of_week_before_last"}
 )
-"""Relative times that can refer to a single past day, whatever the tense."""
+"""Relative times that can refer to a single past day, regardless of tense."""
 _DAYS_AHEAD = {"tomorrow": 1, "in_two_days": 2, "in_three_days": 3}
 _UNIT_DAYS = (1, 7)
-"""The lengths of a day and a week. "In a month" is too vague to identify a day."""
+"""The number of days in each unit (day and week). "In a month" is too vague to identify a day."""
 _SATURDAY = 5
 
 _Reader = Callable[[re.Match[str]], list[date]]
@@ -46,7 +46,7 @@ def find_days(text: str, languages: Iterable[Language], today: date) -> DayMenti
     for kind, pattern, read in _list_readers(load_grammars(languages), today):
         matches = list(pattern.finditer(rest))
         for match in matches:
-            with suppress(ValueError, OverflowError):  # such as 31 April, or a day beyond the calendar
+            with suppress(ValueError, OverflowError):  # such as 31 April, or a date that is out of range
                 by_kind.setdefault(kind, set()).update(read(match))
         if matches:
             # Remove the match, so that "the day after tomorrow" is not also read as "tomorrow".

@@ -59,7 +59,7 @@ class Phrases:
         return any(self.match(words, start) for start, word in enumerate(words) if word in self._first_words)
 
     def split(self, words: Words) -> list[Words]:
-        """Return the runs of words that are left between the phrases."""
+        """Split `words` at these phrases, and return the remaining runs."""
         runs: list[Words] = []
         run_start = position = 0
         while position < len(words):
@@ -93,7 +93,7 @@ class Vocabulary:
         plain = (language.fillers, language.function_words, language.talking, language.past)
         self._plain_lists = (*plain, language.thanks, "hi hello hey ok okay please")
         self.plain = Phrases(*self._plain_lists)
-        """Phrases that carry no topic."""
+        """Phrases that do not indicate a topic."""
 
     @cached_property
     def recalling(self) -> Phrases:
@@ -133,7 +133,7 @@ def load_vocabulary(language: Language) -> Vocabulary:
 
 
 def split_words(text: str) -> Words:
-    """Return the words of a text without case and accents. Each Chinese, Japanese or Korean character is a word."""
+    """Split a text into words, ignoring case and accents. Each Chinese, Japanese or Korean character is a word."""
     folded = normalize_text(text)
     return tuple(find_words(folded if folded.isascii() else _SYLLABLE.sub(r" \g<0> ", folded)))
 
@@ -162,7 +162,7 @@ def detect_languages(words: Words) -> list[Language]:
 
 
 def find_subject(words: Words, language: Language) -> list[str]:
-    """Return the words that say what a query is about. In an unspaced language, adjacent characters are joined."""
+    """Return a query's topic words. In languages without spaces, adjacent characters are joined."""
     runs = load_vocabulary(language).plain.split(words)
     if language.spaced:
         return [word for run in runs for word in run]

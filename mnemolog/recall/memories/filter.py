@@ -19,16 +19,16 @@ class MemoryFilter(NamedTuple):
     """Masks over the positions of `WordMatches`. A mask is None if it does not apply."""
 
     eligible: Mask | None = None
-    """The memories that may be hits."""
+    """The memories that may be returned."""
     identical: Sequence[int] = ()
     """The positions of the eligible memories that equal the query."""
     on_topic: Mask | None = None
-    """Eligible memories from the requested period, or that mention its date. Others need a high score."""
+    """Eligible memories that are from the requested period or mention its date. Others need a high score."""
     has_copies: Mask | None = None
     """The memories that were kept in place of older duplicates."""
 
     def stands_for_copies(self, places: Iterable[int | None]) -> bool:
-        """Return whether any of these memories represents older copies."""
+        """Return whether any of these memories was kept in place of older duplicates."""
         return self.has_copies is not None and any(place is not None and self.has_copies[place] for place in places)
 
 

@@ -28,7 +28,7 @@ _STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTI
 _LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
 """Matches a list item, or the label that the importer adds to a table row."""
 _PART_NUMBER = re.compile(r"\(incomplete: part (\d{1,6}) of")
-"""The label of a text that an import has split, as in "(incomplete: part 2 of"."""
+"""Matches the label that an import adds when it splits a text, as in "(incomplete: part 2 of"."""
 _WORD = re.compile(r"\w+")
 _SHORT_CHARACTERS = 500
 _SEARCHED_CHARACTERS = 3_000
@@ -70,7 +70,7 @@ def remove_heading_words(query: str, headings: str) -> str:
 
 
 def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> SearchQuestion | None:
-    """Build a follow-up search within the sections that the query may name, or return None if none is needed.
+    """Build a follow-up search within the sections that the query may refer to, or return None if none is needed.
 
     Long procedures score lower than short texts that mention their heading, so the first search may miss them.
     """
@@ -112,7 +112,7 @@ def _get_section(hit: RankedMemory) -> str:
 
 
 def _is_under_heading(hit: RankedMemory, query_words: set[str]) -> bool:
-    """Return whether a query contains a complete heading of the hit, and only words from its headings."""
+    """Return whether a query only uses words from the hit's headings, and includes one heading in full."""
     headings = find_headings(hit.memory)
     if not query_words <= _find_words(headings):
         return False

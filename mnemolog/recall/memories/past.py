@@ -93,7 +93,7 @@ class PastSearch:
     async def _find_nearest_unchanged(
         self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
     ) -> list[VectorHit]:
-        """Search the current index for unchanged memories, widening the search until `top` or all are found."""
+        """Search the current index for unchanged memories, widening the search until we have `top` or all of them."""
         unchanged_places = np.flatnonzero(self._is_unchanged)
         count = top
         while len(unchanged_places):

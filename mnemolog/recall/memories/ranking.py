@@ -37,7 +37,7 @@ _COMPARISONS_PER_LOOKUP = 12
 Ids are therefore only passed if few memories are eligible. Otherwise the hits are filtered afterwards.
 """
 _ROUNDING = 1e-6
-"""Cosines that differ by less count as equal."""
+"""Cosines that differ by less than this are considered equal."""
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 """A placeholder until keyword matches are loaded. Semantic searches may never need them."""
 
@@ -137,7 +137,7 @@ class MemoryRanking:
         return hits, refused
 
     def _score_dates(self, count: int) -> tuple[list[Candidate], bool]:
-        """Return the newest memories, scored from 1 down to 0.5, and whether all were returned."""
+        """Return the newest memories, scored from 1 down to 0.5, and whether the list is complete."""
         dates = self._words.dates
         eligible = self._filter.eligible
         places = np.arange(len(dates)) if eligible is None else np.flatnonzero(eligible)
@@ -164,7 +164,7 @@ class MemoryRanking:
         if on_topic is None:
             return candidates, self._is_exhausted(highest_left)
 
-        # The query names a period: search again within it, and keep only the strong candidates of the first search.
+        # The query mentions a period, so search again within it. Keep only strong candidates from the first search.
         is_settled = highest_left is None or highest_left < WEIGHTS.memory_outside_period
         on_topic_candidates, highest_left = await self._score_among(query, count, on_topic)
         strong = [candidate for candidate in candidates if candidate.score >= WEIGHTS.memory_outside_period]
@@ -172,7 +172,7 @@ class MemoryRanking:
         return list(by_name.values()), is_settled and self._is_exhausted(highest_left)
 
     def _is_exhausted(self, highest_left: float | None) -> bool:
-        """Return whether no other memory can be a hit, given an upper bound for their scores."""
+        """Return whether the remaining memories all score too low, given an upper bound on their scores."""
         return highest_left is None or highest_left < self._find_least_score()
 
     def _find_least_score(self) -> float:
@@ -232,7 +232,7 @@ class MemoryRanking:
             uncompared = [*nearest, *uncompared]
         similarities = self._round_up_identical(similarities | await self._compare(query.vector, uncompared))
 
-        # Candidates found only by words are ranked by their plain cosine, which saves a third call to the index.
+        # Candidates found only by keywords are ranked by their plain cosine, which saves a third call to the index.
         farthest = min(nearest.values(), default=1.0)
         ceiling = 1.0 if is_exhausted else farthest  # Memories that the vector search missed can't outscore its hits.
         scores = {name: min(similarities[name], ceiling) for name in by_words if name in similarities} | nearest

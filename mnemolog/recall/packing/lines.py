@@ -31,18 +31,18 @@ GAP_TOKENS = estimate_tokens(_GAP)
 _LISTED_DAYS = 7
 """Texts repeated more often than this show a count instead of dates."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
-"""The sign "<", with its full-width and small forms."""
+"""Matches "<", including its full-width and small forms."""
 _IMITATION_BRACKET = re.compile(
     r"\[(?=\W{0,9}since\W{1,9}changed|\d[^][]{0,150}]\W{0,9}(?:wish|shared\W{1,9}memory)\b)", re.IGNORECASE
 )
-"""The first bracket of "[since changed: …]", "[2026-03-01] wish: …" or "[2026-03-01] shared memory: …"."""
+"""Matches the opening bracket of "[since changed: …]", "[2026-03-01] wish: …" or "[2026-03-01] shared memory: …"."""
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
 _CONTROL_BUT_TAB = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f]")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class ContextLine(NamedTuple):
-    """A memory or a message that may enter a context."""
+    """A memory or message that may be included in a context."""
 
     id: str
     time: int
@@ -72,12 +72,12 @@ class ContextLine(NamedTuple):
     """The ids and texts of later memories that correct this line."""
     whole: bool = False
     repeats: Repeats | None = None
-    """Other times when the same text was said."""
+    """The timestamps of other messages with the same text."""
     only_with: Sequence[str] = ()
     """The ids of later statements that may supersede this one, and must be shown with it."""
 
     def follows(self, other: ContextLine) -> bool:
-        """Return whether this message follows `other`, based on its turn if it has one, or else on its number."""
+        """Return whether this message follows `other`. Compare turns if available, and otherwise message numbers."""
         if self.chat is None or self.chat != other.chat or self is other:
             return False
         if self.question:

@@ -14,7 +14,7 @@ from mnemolog.recall.weights import WEIGHTS
 _CODE = re.compile(r"(?ms)^[ \t]*```.*?(?:^[ \t]*```[ \t]*$|\Z)")
 """A fenced Markdown code block, possibly unclosed."""
 _PART_START = re.compile(r"\n(?=#|\d{1,9}[.)] |[-*•] )|(?<=\n)\n(?=\S)")
-"""The break before a heading, an outer list item or a paragraph."""
+"""Matches the line break before a heading, top-level list item or paragraph."""
 _HEADING = re.compile(r"#+ (.{1,90}?)(?::?$|(?<=.{70}) )")
 """Captures "Day one" from "## Day one:". Here and below, long heads are cut at a space after 70 characters."""
 _ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
@@ -25,7 +25,7 @@ _FENCE = "```"
 _READ_CHARACTERS = 100_000
 _LINE_BYTES = 6
 _LEAST_BYTES = 120
-"""With less room than this, only the head of the best part is shown."""
+"""With less room than this, only the best part's head (its title) is shown."""
 _BEST_PART_SHARE = 7 / 8
 """The maximum share reserved for the best part, so that some heads still fit."""
 

@@ -24,7 +24,7 @@ _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
 DATE_TOKENS = 11
 """The minimum token overhead of a line."""
 TOKEN_BYTES = 4
-"""The bytes of a typical token, for rough estimates."""
+"""The size of a typical token in bytes, for rough estimates."""
 _MOST_TOKEN_CHARACTERS = 5
 """Counting tokens is slow, so we assume that a text won't fit if it exceeds this many characters per token."""
 
@@ -101,7 +101,7 @@ class Packer:
         self._numbers.setdefault(first.chat, set()).update(line.number for line in unit)
 
     def has_room(self, unit: Unit, most_tokens: int) -> bool:
-        """Return whether a unit fits uncut."""
+        """Return whether a unit fits without being shortened."""
         return self.tokens + self._measure_separator(unit) + self.measure(unit) <= most_tokens
 
     def has_all(self, ids: Sequence[str]) -> bool:
@@ -183,7 +183,7 @@ def _list_given(unit: Unit) -> set[str]:
 
 
 def _convert_to_bytes(tokens: int, sample_bytes: int, sample_tokens: int) -> int:
-    """Convert tokens to bytes at a sample's ratio, with a 10% margin so that one cut is usually enough."""
+    """Convert tokens to bytes using a sample's ratio, with a 10% margin so that one cut is usually enough."""
     return tokens * sample_bytes // sample_tokens * 9 // 10
 
 

@@ -66,7 +66,7 @@ def _pack_shared(packer: Packer, offer: Offer) -> None:
         packer.fill([unit], whole_end, uncut=True)
         packer.fill([unit], cut_end)
         if unit[0].id not in packer.taken and packer.has_room(unit, leftover_end):
-            return  # Leave it for `_pack_leftovers`, and don't let weaker memories use its space.
+            return  # Leave this memory for `_pack_leftovers`, and don't let weaker ones use its space.
 
 
 def _pack_whole_answers(packer: Packer, offer: Offer) -> None:

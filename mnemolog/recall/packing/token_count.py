@@ -14,7 +14,7 @@ import re
 
 _ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
 _ENGLISH_CHARACTERS = 60
-"""A text is treated as English if it contains a common English word for every this many characters."""
+"""A text is treated as English if, on average, it has a common English word within this many characters."""
 
 _CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
 """Matches strings that look like keys, hashes or Base64, such as "9f86d081"."""
@@ -64,7 +64,7 @@ def estimate_recurring(text: str) -> int:
 
 
 def estimate_tokens(text: str) -> int:
-    """Return a number of tokens that common tokenizers do not exceed."""
+    """Estimate an upper bound on the token count for common tokenizers."""
     rest = _CODES.sub("", text)
     tokens = _CODE_RATE * (len(text) - len(rest))
 

@@ -12,7 +12,7 @@ _SENTENCE_END = re.compile(r"(?<=[.!?]) +")
 
 
 def find_answer_subject(text: str) -> str | None:
-    """Return the subject of a request for an earlier answer ("" if unspecified), or None for any other turn."""
+    """If a turn asks for an earlier answer, return its subject ("" if unspecified). Otherwise return None."""
     if len(text) > _QUESTION_CHARACTERS or "\n" in text.strip():  # Probably contains pasted text.
         return None
 

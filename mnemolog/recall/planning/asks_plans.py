@@ -23,7 +23,7 @@ _YEARS = range(100, 9_900)
 
 
 def find_asked_days(query: str, today: date) -> set[date]:
-    """Return the days whose plans a query asks about. Questions like "What is the weather today?" don't count."""
+    """Return the days for which a query asks about plans. Questions like "What is the weather today?" don't count."""
     days: set[date] = set()
     sentences = split_sentences_keeping_dates(query) if today.year in _YEARS else []
     for sentence in (sentence for sentence in sentences if len(sentence) <= _QUESTION_CHARACTERS):
@@ -43,6 +43,6 @@ def _choose_days(mentions: DayMentions, language: Language, today: date) -> set[
         return {day for day in mentions.days if day >= today} | mentions.dates
     if words and not vocabulary.about_plans.search(rest):
         return set()
-    if vocabulary.past.occur_in(words):  # "What did I plan for Friday?" may mean either Friday.
+    if vocabulary.past.occur_in(words):  # "What did I plan for Friday?" may mean last Friday or the coming one.
         return mentions.days | {day - timedelta(7) for day in mentions.weekdays}
     return mentions.days

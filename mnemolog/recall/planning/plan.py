@@ -14,7 +14,7 @@ SourceName = Literal["matches", "overview", "plans", "statements", "recent"]
 
 
 class Kind(Enum):
-    """How the admitted messages are ordered (`ranking.kinds`)."""
+    """How the qualifying messages are ordered (see `ranking.kinds`)."""
 
     SEARCH = auto()
     """For search results: order by score, with duplicates last."""
@@ -27,7 +27,7 @@ class Kind(Enum):
 
 
 class Gate(Enum):
-    """Which messages are admitted (`ranking.gates`)."""
+    """The rule that decides which messages qualify (see `ranking.gates`)."""
 
     ALL = auto()
     THRESHOLD = auto()

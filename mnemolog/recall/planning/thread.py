@@ -18,7 +18,7 @@ from mnemolog.recall.language.wording import is_small_talk
 from mnemolog.recall.weights import WEIGHTS
 
 PAUSE_MICROSECONDS = DAY // 8
-"""A pause longer than this splits a conversation into separate sittings."""
+"""A pause longer than this starts a new sitting (a stretch of continuous conversation)."""
 _SHORT_TURN_BYTES = 60
 _MOST_TURNS = 4
 _TURN_CHARACTERS = 600

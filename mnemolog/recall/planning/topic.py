@@ -45,7 +45,7 @@ class Topic(NamedTuple):
     days: Sequence[DayName] = ()
     """The dates in the query. Texts that mention them may have been written at any time."""
     plan_days: Collection[date] = ()
-    """The days whose plans the query asks for."""
+    """The days for which the query asks about plans."""
     is_overview: bool = False
     """Whether the query is about the past in general, without a subject or time."""
     wants_answer: bool = False
@@ -159,7 +159,7 @@ def _names_subject(wording: _Wording, speakers: Iterable[str]) -> bool:
 
 
 def _extend_periods(periods: list[Period], wording: _Wording, now: int) -> list[Period]:
-    """Join the periods of "between Monday and Friday", and extend that of "since Monday" to now."""
+    """Merge the two periods in "between Monday and Friday", and extend "since Monday" to the present."""
     vocabulary = load_vocabulary(wording.language)
     if len(periods) > 1 and vocabulary.between.occur_in(wording.words):
         return [Period(min(period.start for period in periods), max(period.end for period in periods))]
@@ -190,7 +190,7 @@ def _list_years(times: NDArray[np.int64], now: datetime) -> range:
 
 
 def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
-    """Choose a year for a date that has none. Prefer the latest one that has started and contains messages."""
+    """Choose a year for a date that has none. Prefer the latest period that has started and contains messages."""
     return max(periods, key=lambda period: (period.start <= now, flag_periods(times, [period]).any(), period.start))
 
 

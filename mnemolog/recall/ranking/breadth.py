@@ -15,7 +15,7 @@ from mnemolog.recall.ranking.selection import number_copies
 from mnemolog.recall.weights import WEIGHTS
 
 LEADERS = 3
-"""The number of top hits that a promoted message can never overtake."""
+"""A promoted message never outranks this many top hits."""
 
 
 def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) -> Scores:
@@ -57,7 +57,7 @@ def promote_dated(scores: Scores, is_dated: Mask) -> Scores:
 
 
 def admit_behind_leaders(scores: Scores, places: Places, own_scores: Scores) -> Scores:
-    """Add excluded messages back, ranking them no lower than just behind the top three."""
+    """Add excluded messages back, and rank them directly after the top three or higher."""
     admitted = scores.copy()
     admitted[places] = np.maximum(scores[places], own_scores[places])
     return _put_behind_leaders(admitted, places)

@@ -19,7 +19,7 @@ _LEAD_STEP = 4.0
 
 
 def find_partners(table: MessageTable) -> Places:
-    """Map each request's position to its answer's, and vice versa. Other messages map to themselves."""
+    """Map each request to its answer by position, and vice versa. Other messages map to themselves."""
     following = table.neighbours[NEXT]
     requests = np.flatnonzero(~table.by_assistant & (following != NONE) & table.by_assistant[following])
     partners = np.arange(len(following))

@@ -49,7 +49,7 @@ class Choice(NamedTuple):
 
 
 def choose_best(ranking: Ranking, showable: Mask, count: int) -> Choice:
-    """Return the `count` best messages among `showable`."""
+    """Return the top `count` messages from those in `showable`."""
     match ranking.query.plan.kind:
         case Kind.SEARCH:
             return _choose_results(ranking, showable, count)
@@ -156,7 +156,7 @@ class _PromptExchanges:
 
 
 def _find_on_subject(ranking: Ranking) -> Mask:
-    """Flag the user messages on the query's subject, but only if they make up a large share, as in a log."""
+    """Flag the user messages about the query's subject, but only if they are a large share, as in a daily log."""
     table, query = ranking.table, ranking.query
     own = query.wanted & table.embedded & ~table.by_assistant & ~ranking.is_identical
     return flag_main_subject(ranking.cosines, own, query.chance) if ranking.cosines else np.zeros_like(own)

@@ -1,4 +1,4 @@
-"""Find repeats of a recalled text. "I had a migraine today" on six days is one line, but six events.
+"""Find repeats of a recalled text. Six copies of "I had a migraine today" share a line, but are six events.
 
 1. A copy has the same speaker and the same text, apart from case and spacing. A question with short replies is a copy
    only if its replies are equal, too.
@@ -23,7 +23,7 @@ from mnemolog.recall.planning.topic import flag_periods
 
 _BEST_HITS = 4
 _COPIES_OF_BEST, _COPIES_OF_OTHERS = 500, 60
-"""How many copies we read in total for the top hits and for the others. The oldest copy is always read."""
+"""The total number of copies to read for the top hits, and for the remaining hits. The oldest is always read."""
 
 
 class RepeatFinder:

@@ -35,7 +35,7 @@ class Reasons(NamedTuple):
     """
 
     def find_sufficient(self, threshold: float | None) -> Mask:
-        """Return which candidates are relevant enough.
+        """Return a mask of the candidates that are relevant enough.
 
         If `threshold` is given, it is used for all candidates that have a cosine.
         """
@@ -116,7 +116,7 @@ def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64])
 
 
 def find_best_of_copies(texts: NDArray[np.int64], scores: Scores) -> Scores:
-    """Return each candidate's best score across all copies of its text."""
+    """For each candidate, return the best score among the copies of its text."""
     best = np.full(texts.max(initial=0) + 1, -np.inf)
     np.maximum.at(best, texts, scores)
     return best[texts]

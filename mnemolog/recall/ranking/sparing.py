@@ -27,7 +27,7 @@ class Standard(NamedTuple):
 
 
 def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mask, recent: Mask) -> Standard:
-    """Decide how strong a match must be for this prompt. `recent` flags the current conversation's messages."""
+    """Determine the minimum match strength for this prompt. `recent` flags the current conversation's messages."""
     bar = WEIGHTS.least_reason
     if plan.must_beat_chat:
         in_view = recent & ~np.isin(table.number, plan.question.withdrawn_numbers)

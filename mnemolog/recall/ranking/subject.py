@@ -47,7 +47,7 @@ def _is_english(text: str, encoding: Encoding) -> bool:
 
 
 def flag_main_subject(cosines: Cosines, counted: Mask, chance: Chance) -> Mask:
-    """Flag the messages on the query's subject. If they are only a small share of `counted`, flag none."""
+    """Flag the messages about the query's subject, unless they are only a small share of `counted`."""
     best = cosines.plain[counted].max(initial=0.0)
     least = max(chance.level, chance.usual + WEIGHTS.same_subject * (best - chance.usual))
     on_subject: Mask = counted & (np.where(cosines.plain == NOT_COMPARED, cosines.hidden_mean, cosines.plain) >= least)

@@ -73,7 +73,7 @@ def _list_hits(units: Sequence[Sequence[MessageRow]]) -> list[RankedMessage]:
 
 
 def _is_informative(rows: Sequence[MessageRow]) -> bool:
-    """Return whether a unit says something about the user, as "Yes" does after "Are you vegan?"."""
+    """Return whether a unit says something about the user, such as "Yes" in reply to "Are you vegan?"."""
     opening = rows[0]["content"]
     has_person = any(row["role"] != "ASSISTANT" for row in rows)
     if has_person and is_small_talk(opening):  # The reply to "How are you?" may be informative.

@@ -35,7 +35,7 @@ from mnemolog.recall.planning.plan import Kind, Plan
 from mnemolog.recall.weights import WEIGHTS
 
 _NOTICE_DAYS = 14
-"""The most days between making a plan and its date."""
+"""The maximum number of days in advance that a plan can be mentioned."""
 _READ_MESSAGES, _READ_CHARACTERS = 100, 2_000
 _MOST_PLANS = 10
 _PASSAGE_BYTES = 400

@@ -16,7 +16,7 @@ def estimate_line(length: int) -> int:
 
 
 def may_leave_room(found: Sequence[RankedMessage], budget: int) -> bool:
-    """Return whether the `found` lines might leave room in the budget, assuming that long ones are cut."""
+    """Return whether there may be room left after the `found` lines, assuming that long ones are shortened."""
     lengths = {hit.message["id"]: len(hit.message["content"]) for hit in found}
     tokens = sum(min(estimate_line(length), budget // _LINE_SHARE) for length in lengths.values())
     return tokens < WEIGHTS.surely_full * budget

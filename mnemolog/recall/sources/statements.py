@@ -1,10 +1,10 @@
-"""Collect a user's statements about themselves. "I'm vegan" matters for a recipe, despite not resembling one.
+"""Collect a user's statements about themselves. "I'm vegan" is relevant to a recipe, although it isn't similar.
 
 1. A probe is a direction in vector space, so candidates are found with an ordinary vector search.
 2. Statements are ranked by how likely they are to be lasting facts, whether the turn needs that kind of fact, and their
    similarity to the turn.
 3. A later statement of the same kind, such as a new address, may replace an earlier one. The earlier one is never shown
-   without it.
+   without the later one.
 4. Withdrawn, erased and filtered messages are excluded as for any hit, and so are secrets and logs.
 5. A short reply such as "Peanuts." comes with the question that it answers.
 
@@ -47,7 +47,7 @@ _RESERVES = 1.25
 _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
 """In a long history, the candidates are the best matches for each search vector, plus the newest messages."""
 _ALL_UP_TO_MESSAGES = 250
-"""If the user has no more messages than this, all are candidates."""
+"""If the user has at most this many messages, they are all candidates."""
 
 
 async def rank_statements(

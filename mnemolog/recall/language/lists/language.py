@@ -29,7 +29,7 @@ class Language:
     talking: str
     """Words that refer to the conversation itself, as in "What did we discuss?"."""
     past: str
-    """Words that carry no topic, but show that a question is about the past."""
+    """Words that have no topic of their own, but show that a question is about the past."""
     since: str
     """Words such as "since", which extend a period to the present."""
     between: str
@@ -38,7 +38,7 @@ class Language:
     counts: str
     """Number words, starting at one. In this and the next three lists, `/` separates alternative forms."""
     units: str
-    """Day, week, month, year, weekend."""
+    """The words for day, week, month, year and weekend."""
     weekdays: str
     months: str
     dates: tuple[str, ...]
@@ -58,7 +58,7 @@ class Language:
     about_talk: str
     """A pattern for questions such as "What have we talked about?"."""
     about_plans: str
-    """A pattern for questions such as "What do I have to do?", from which the day has been removed."""
+    """A pattern for questions such as "What do I have to do?". It is matched after the day is removed."""
     about_own_fact: str = ""
     """A pattern for a whole question such as "Where do I live?", which asks for a fact without stating one."""
     about_answer: str = ""
