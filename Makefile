@@ -6,7 +6,7 @@
 #   PYTHON=python3.12 make test          another interpreter (3.11 or newer)
 #   UV_DEFAULT_INDEX=https://… make test another package registry
 #   HF_ENDPOINT=https://… make test      another source of the embedding model
-#   UV_TORCH_BACKEND=cpu make test-all   PyTorch without CUDA: some GB less on Linux
+#   UV_TORCH_BACKEND=cpu make test-all   PyTorch without CUDA, which saves several GB on Linux
 
 PYTHON ?= python3
 HOST ?= 127.0.0.1
@@ -30,7 +30,7 @@ LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPRO
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak team check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak team faults check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -83,6 +83,9 @@ soak: $(READY) ## Run a 20-minute load test that fails on errors or memory growt
 
 team: $(READY) ## Check the memory of every route and command on 150 MB of data (ARGS="--runtime kafka --scale 0.1")
 	@$(PY) -m bench.team $(ARGS)
+
+faults: $(READY) ## Plant each fault of tests/faults in a clone, and check that a test fails (ARGS names other patches)
+	@$(PY) -m tools.faults $(ARGS)
 
 check: $(READY) ## Check lint, format, types, spelling, imports, generated docs and advisories (OFFLINE=1 skips advisories)
 	$(PY) -m ruff check .
@@ -140,6 +143,6 @@ $(READY): $(SERVER)
 	@touch $@
 
 $(MODELS): $(READY)
-	@echo 'Adding PyTorch, once: some minutes, it is large.' >&2
+	@echo 'Installing PyTorch. It is large, so this takes a few minutes, but only once.' >&2
 	@$(INSTALL) --editable '.[all,$(FRAMEWORKS)]' --group dev
 	@touch $@
