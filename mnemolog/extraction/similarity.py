@@ -57,8 +57,8 @@ class RelatedPairs(NamedTuple):
     """Pairs of new and old texts with related meanings. `close` is a subset of `near`.
 
     Near texts might be about the same thing, such as two illnesses. Close texts usually are, such as starting and
-    stopping one drug. Texts that start with the same word are never close, because "has a degree in physics" and "has a
-    degree in music" only look similar.
+    stopping one drug. Texts that start with the same word, ignoring a leading "The user" or "The user's", are never
+    close, because "has a degree in physics" and "has a degree in music" only look similar.
     """
 
     near: set[tuple[str, str]]

@@ -122,7 +122,7 @@ class HookState:
         return None
 
     def list_known(self) -> list[dict[str, Any]]:
-        """Return the items that the agent has already seen, including messages inherited from a fork."""
+        """Return the items that the agent has already seen, including the messages that a fork inherited."""
         inherited = [turn for turn in self.turns if turn["is_inherited"]]
         message_ids = [message_id for turn in inherited for message_id in (turn["question"], turn["answer"])]
         return [*({"id": message_id, "version": 1} for message_id in message_ids if message_id), *self.given][

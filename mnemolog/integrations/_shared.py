@@ -138,7 +138,7 @@ async def find_by_id(memory: AsyncMemory, user: str, agent: str, identifier: str
 async def iter_entries(
     memory: AsyncMemory, user: str, agent: str, where: Mapping[str, Any] | None = None
 ) -> AsyncIterator[Entry]:
-    """Yield memories, oldest first, skipping applied retractions.
+    """Yield memories, oldest first, skipping those that record a request to forget something.
 
     Pages start small, as most callers need only a few.
     """

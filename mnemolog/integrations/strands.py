@@ -124,7 +124,7 @@ class MnemologMemoryStore(MemoryStore):
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
         """Store a text.
 
-        For a duplicate, only the metadata is replaced, so that any correction is preserved. Raises Invalid.
+        For a duplicate, only the metadata is replaced (if given), so that any correction is preserved. Raises Invalid.
         """
         if not self.writable:
             message = f"{self.name}: this store is not writable; create it with writable=True"

@@ -90,7 +90,7 @@ def _is_output_item(item: object) -> bool:
 
 
 def _convert_input(sent: Json) -> list[Json]:
-    """Convert a message from a user or tool. Some APIs send tool results and approvals as parts of such a message.
+    """Convert a message that is not from the model. Some APIs send tool results and approvals as its parts.
 
     - Anthropic: `{"role": "user", "content": [{"type": "tool_result", "tool_use_id": "t1", "content": "Paid."}]}`
     - Gemini: `{"role": "user", "parts": [{"function_response": {"name": "refund", "response": {…}}}]}`

@@ -20,7 +20,7 @@ _MAX_SENDERS = 100
 def is_undated_backfill(time: object, command: Command, arrival: int) -> bool:
     """Return whether an event looks like a backfill that forgot to set `created`.
 
-    This is the case if its `time` is more than an hour before its `arrival` (µs).
+    This is the case if its `time` is more than an hour before its `arrival` (µs), and any part has no `created`.
     """
     try:
         is_old = isinstance(time, str) and arrival - from_text(time.upper()) > _TOLERANCE

@@ -1,4 +1,4 @@
-"""Work out which search results an answer used. ADK does not pass a search's session or invocation to the service.
+"""Work out which search results an answer was given. ADK does not tell the service a search's session or invocation.
 
 We match by query text: `preload_memory` searches for the question, and `load_memory` for its `query` argument. Both
 appear in the session.

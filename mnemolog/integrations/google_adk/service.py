@@ -124,7 +124,8 @@ class MnemologMemoryService(BaseMemoryService):
     ) -> None:
         """Store memories.
 
-        If an entry's `id` matches an existing memory, it is replaced. Otherwise the id is the new key.
+        If an entry's `id` is the id or key of one of this user's memories for this agent, that memory is replaced.
+        Otherwise the id becomes the new memory's key.
         """
         agent = self._agent or app_name
         for entry in memories:
@@ -169,8 +170,8 @@ class MnemologMemoryService(BaseMemoryService):
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id.
 
-        With `as_conversations`, the id can also refer to a message from a search result. If `retire` is set, this
-        raises Invalid, because messages cannot be retired.
+        With `as_conversations`, the id can also refer to a message from a search result. Passing a message id raises
+        Invalid if `retire` is set, because messages cannot be retired.
         """
         agent = self._agent or app_name
         if entry := await self._find(user_id, agent, memory_id):

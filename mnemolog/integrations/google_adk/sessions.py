@@ -74,7 +74,7 @@ class SessionWriter:
         return f"{self._session_id}/{event.id}"
 
     async def _split_unknown(self, events: Sequence[Event]) -> tuple[list[Event], list[Event]]:
-        """Split the events that have no sync marker into already stored and new ones.
+        """Split the text events that have no sync marker into already stored and new ones.
 
         Releases up to 0.3.0 wrote no markers, so any event before the last one with a memory counts as stored.
         """
@@ -102,7 +102,8 @@ class SessionWriter:
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
         """Store an event as a memory.
 
-        If the memory is erased, the idempotency key prevents it from being stored again for 24 hours.
+        For 24 hours after the write, the idempotency key prevents it from being stored again, even if all of the user's
+        data is erased.
         """
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")

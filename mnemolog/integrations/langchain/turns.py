@@ -32,7 +32,10 @@ _log = logging.getLogger("mnemolog.integrations")
 
 
 class OpenTurn(TypedDict):
-    """The turn's entry in the graph state. Checkpoints from older releases don't have the optional keys."""
+    """The turn's entry in the graph state. Checkpoints from older releases don't have the optional keys.
+
+    `question` is the id of the stored question, or None if the run has none.
+    """
 
     conversation: str
     user: str

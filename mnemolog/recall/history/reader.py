@@ -1,7 +1,7 @@
 """Read a search's hits from the view, so that recently erased or withdrawn messages are never shown.
 
-A *place* is a message's index in the table. A message is *withdrawn* by an undo, and is *pending* until it receives a
-reply. A *step* is a tool call or result.
+A *place* is a message's index in the table. A message is *withdrawn* by an undo, and is *pending* until a later
+message, usually its reply, accepts it. A *step* is a tool call or result.
 """
 
 from __future__ import annotations

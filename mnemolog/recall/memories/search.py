@@ -151,7 +151,8 @@ class HybridSearch:
     ) -> tuple[Encoding | None, int]:
         """Wait for the index, and return the query's encoding and the number of memories still missing.
 
-        Keyword searches have no encoding. Strict searches raise Unavailable if the index is down or still behind.
+        The encoding is None for keyword searches, including those that fall back to keywords. Strict searches raise
+        Unavailable if the index is down or still behind.
         """
         if question.mode == "words":
             return None, 0

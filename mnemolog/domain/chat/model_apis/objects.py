@@ -89,7 +89,7 @@ def _get_class_name(value: object) -> str:
 def _may_end_within_call(response: Mapping[str, Any]) -> bool:
     """Return whether a stream may have been cut off in the middle of its last tool call.
 
-    Anthropic's SDK closes truncated JSON, so the call can look complete.
+    This is only possible without a finish reason. Anthropic's SDK closes truncated JSON, so the call can look complete.
     """
     if find_reason(response):
         return False

@@ -273,7 +273,10 @@ def _will_continue(call: Item) -> bool:
 
 
 def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
-    """Yield the calls and results in an event. Any text yields a step marker."""
+    """Yield the calls and results in an event.
+
+    Text in an unnamed chunk, or a `start-step` event, yields a step marker.
+    """
     # A call can be in any field, such as `content_block` or `item`. Skip Vercel's `data-…` and `raw` events, which
     # carry program and provider data.
     candidates = [*event.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []

@@ -237,7 +237,10 @@ def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
 
 
 def _is_yaml(assignment: re.Match[str]) -> bool:
-    """Return whether a value looks like unquoted YAML. It can only have several words if the line is indented."""
+    """Return whether a value looks like unquoted YAML: plain words up to the end of the line.
+
+    It can only have several words if the line is indented.
+    """
     is_indented = re.search(_INDENTATION, _look_behind(assignment))
     return bool(re.match(_LAST_WORDS if is_indented else _LAST_WORD, _look_ahead(assignment)))
 
