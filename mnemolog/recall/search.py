@@ -173,7 +173,8 @@ class ScopedSearch:
     async def advance_index(self, scope: Scope) -> IndexProgress:
         """Start embedding an owner's texts, wait a few seconds, and return the progress.
 
-        Raises Unavailable if the model or index is unavailable. Nothing is embedded if the index rejects the model.
+        Raises Unavailable if the model or index is unavailable. No messages are embedded if the index rejects the
+        model.
         """
         partition = self._find_partition(scope)
         messages = await self._messages.advance_index(partition, scope, partial(self._require_index, partition))

@@ -33,7 +33,8 @@ _BEST_PART_SHARE = 7 / 8
 def make_outline(text: str, query: str, most_bytes: int) -> str:
     """Shorten a text to an outline, keeping the parts that best match the query in full.
 
-    Headings use up to half of the bytes, or less if the best part needs more, as code blocks often do.
+    Headings and the beginnings of list items use up to half of the bytes, or less if the best part needs more, as a
+    code block may.
     """
     parts = _split_parts(text[:_READ_CHARACTERS])
     best, *others = _rank_parts(parts, query)

@@ -91,7 +91,10 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
 
 
 def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTable) -> Topic:
-    """Update the topic if the question asks for an earlier answer. The default period is the last sitting."""
+    """Update the topic if the question asks for an earlier answer.
+
+    The period defaults to the last sitting only if the question names neither a subject nor a time.
+    """
     subject = find_answer_subject(question.text) if table.by_assistant.any() else None
     if subject is None:
         return topic

@@ -85,7 +85,7 @@ def weigh_reasons(
 
 
 def count_places(strength: float, bar: float = WEIGHTS.least_reason) -> int:
-    """Return how many messages to include. This is 1 when `strength` reaches `bar`, and grows exponentially."""
+    """Return the maximum number of messages. This is 1 when `strength` reaches `bar`, and grows exponentially."""
     return int(2 ** min((strength - bar) / WEIGHTS.doubling, _MOST_DOUBLINGS)) if strength >= bar else 0
 
 

@@ -18,7 +18,7 @@ _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTIL
 async def find_first_line(queries: StoreQueries, tenant: str, span: ConversationSpan) -> str | None:
     """Return the first line of dialogue.
 
-    Return None if the conversation has a title, or does not open with dialogue.
+    Return None if the conversation has a title, or if its first few messages contain no dialogue.
     """
     if span.title:
         return None

@@ -29,9 +29,9 @@ from mnemolog.service.ports import Ports
 
 
 async def store_erased_step_notes(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
-    """Store a note for each tool call that would be erased completely, unless its question is erased too.
+    """Store a note for each tool call whose result is being erased, or that is being erased and has no result.
 
-    A rejected note is ignored, because it must not block the erasure.
+    Calls whose question is erased too are skipped. A rejected note is ignored, because it must not block the erasure.
     """
     steps: dict[Filter, list[MessageRow]] = defaultdict(list)
     for row in await process_rows(erased, partial(_select_steps, erased)):

@@ -160,7 +160,7 @@ def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = Fals
 def _narrow_claim(claim: Claim, current: CurrentText) -> Iterator[Claim]:
     """Narrow a claim to the words that the current text no longer contains.
 
-    This yields two claims. One has only the wrong words, and matches "It is 410." The other keeps their context,
+    This yields up to two claims. One has only the wrong words, and matches "It is 410." The other keeps their context,
     because a common number such as 8 proves nothing on its own.
     """
     if claim.words.isdisjoint(current.words):
