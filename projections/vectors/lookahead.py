@@ -126,7 +126,7 @@ class Lookahead:
             self._next_run = time.monotonic() + _PAUSE_SECONDS
 
     def _is_outdated(self, point: Point) -> bool:
-        """Return whether a memory was removed or changed while its point was being embedded."""
+        """Return whether a memory was removed, or its text changed, while its point was being embedded."""
         newer = self._points.get(point.id)
         return point.id in self._removed_ids or (newer is not None and newer.version > point.version)
 

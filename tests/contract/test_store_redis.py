@@ -1,4 +1,4 @@
-"""The Redis store isolates partitions, uses one slot per call, and never returns stale answers."""
+"""The Redis store isolates partitions, uses one slot per call, and rejects reads of lost or rolled-back views."""
 
 from __future__ import annotations
 

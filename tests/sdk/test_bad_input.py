@@ -1,7 +1,8 @@
 """Guarantee 10: bad input gets a clear 4xx in its API's error format, and nothing is stored.
 
-`Http` checks every response with `wire.check`: it must be a non-empty JSON object, not a redirect, and on `/api/v2` not
-a status that the SDK retries. Invalid values are derived from the server's OpenAPI document.
+`Http` checks every response with `wire.check`: redirects are not allowed, and the body must be a JSON object, or empty
+for 204 and HEAD. On `/api/v2`, an error must not have a status that the SDK retries. Invalid values are derived from
+the server's OpenAPI document.
 """
 
 from __future__ import annotations

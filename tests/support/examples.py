@@ -53,7 +53,10 @@ def run_program(program, **names):
 
 
 def matches(shown, printed):
-    """Return whether the output matches the documentation. Ids and dates may differ, and "…" matches anything."""
+    """Return whether the output matches the documentation.
+
+    "…" matches anything, and so do an abbreviated id and the date on which the pages were written.
+    """
     parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
     pattern = ".*".join(map(re.escape, parts))
     # An elided count may be 1, so "… usage records" also matches "1 usage record".

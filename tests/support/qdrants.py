@@ -183,7 +183,7 @@ def _contained() -> tuple[str, str]:
 
 
 def shared_server() -> str:
-    """Return the URL of the run's shared server, or skip if none is available."""
+    """Return the URL of the run's shared server, which is never killed. Skip if none is available."""
     if url := named():
         return url
     url, why = _contained()

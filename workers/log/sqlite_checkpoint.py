@@ -51,7 +51,9 @@ def checkpoint_wal(database: sqlite3.Connection, locking: sqlite3.Connection) ->
 def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
     """Checkpoint and restart the write-ahead log, which removes its old content. Return False if a reader blocks it.
 
-    `commit` can be any write statement, since the first commit after a full checkpoint restarts and truncates the log.
+    `commit` must be a statement that actually changes data, since the first commit after a full checkpoint restarts and
+    truncates the log.
+
     We avoid `wal_checkpoint(TRUNCATE)`, which proceeds without the write lock if it cannot acquire it quickly.
     """
     log = path.with_name(f"{path.name}-wal")

@@ -1,4 +1,4 @@
-"""Erasure with a real worker process removes the rows, Redis's files and the usage records on Kafka."""
+"""Erasure with a real worker process removes the data from Redis, from its files and from the usage log on Kafka."""
 
 from __future__ import annotations
 

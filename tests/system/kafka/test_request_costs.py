@@ -1,4 +1,4 @@
-"""A request's cost, in Redis commands and bytes sent by Kafka, depends only on the data that it returns."""
+"""A request's cost, in Redis commands and bytes sent by Kafka, does not grow with other users' data."""
 
 import operator
 import os

@@ -65,7 +65,7 @@ def test_replaying_the_fixed_scenario_reproduces_every_golden_file() -> None:
 
 @pytest.mark.parametrize("path", FACT_FILES, ids=lambda path: path.stem)
 def test_old_code_reads_facts_with_new_fields(path: Path) -> None:
-    """A schema can gain fields within a version, so unknown fields are ignored at every level."""
+    """A schema can gain fields within a version, so unknown fields are ignored at every level that we define."""
     record, _ = fact_record(path)
     value = canonical_json.loads(record.value or b"")
     for holder in (value, value["body"], *value["body"].get("took", ())):

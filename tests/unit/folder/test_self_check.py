@@ -1,4 +1,4 @@
-"""A running server detects edits to its files in the background, without slowing other work."""
+"""A running server detects edits to its files in the background, using a limited share of the CPU."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A legal hold protects exactly the shared memories cited by the held user's answers and tool calls."""
+"""A legal hold protects exactly the shared memories that the model was given for the held user's answers and calls."""
 
 import pytest
 
