@@ -11,7 +11,7 @@ EXPECTED = ("Lives in Oslo.", "I'm vegan.")
 
 
 def list_programs() -> list[tuple[str, str]]:
-    """Pair each program with its expected output. Raises ValueError if the counts differ."""
+    """Pair each program with a text that its output must contain. Raises ValueError if the counts differ."""
     programs = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     return list(zip(programs, EXPECTED, strict=True))
 

@@ -36,7 +36,7 @@ class Row(NamedTuple):
 
 
 class Probe(NamedTuple):
-    """A test case that erases or undoes one row, and lists the rows that should be removed or kept."""
+    """A test case that erases a row or undoes its conversation, and lists the rows that should be removed or kept."""
 
     correction: str
     source: int
@@ -109,7 +109,10 @@ def read_preferences(repository: Path, half: int) -> list[list[dict[str, str]]]:
 
 
 def _build_coding(repository: Path, half: int, dice: Random) -> History:
-    """Build a coding history. Each answer sees the probed sources and 20 earlier messages, so chains can form."""
+    """Build a coding history.
+
+    Each answer sees the probed sources and the 20 messages before its conversation, so chains can form.
+    """
     conversations, history = read_transcripts(repository, half), History("coding")
     early = list(enumerate(conversations[:-10]))
     undone = set(dice.sample([number for number, events in early if len(events) in range(2, 9)], 10))

@@ -28,8 +28,8 @@ class Chat(NamedTuple):
 class Piece(NamedTuple):
     """A chat with its labels, which are regular expressions.
 
-    `facts` lists what should be learned, `ends` lists the earlier facts that become outdated, and `false` lists untrue
-    claims.
+    `facts` lists what should be learned, `ends` lists the earlier facts that become outdated, and `false` lists claims
+    that are not true of the user.
     """
 
     chat: Chat

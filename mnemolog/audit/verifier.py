@@ -405,7 +405,10 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
 
 
 def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) -> str:
-    """Check that everything the receipt covers was erased, and describe it. Raises Refused."""
+    """Check that everything the receipt covers was erased, and describe it. Raises Refused.
+
+    A receipt covers its `entry` if it has one, and otherwise every fact in its stream except the erasures.
+    """
     erased = {fact["version"]: fact for erasure in erasures for fact in erasure.erased_facts}
     refuse_if(
         not erased or [erased[version] for version in sorted(erased)] != receipt["erased"],

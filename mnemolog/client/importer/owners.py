@@ -1,4 +1,4 @@
-"""Assign each item in an export to a user. Items that the export attributes to someone else are never reassigned.
+"""Assign each item in an export to a user. If the export has several users, nobody receives another's items.
 
 An export with only one user is imported under the name that the caller gives. We must read the whole export to rule out
 a second user, so items are spooled to an anonymous temporary file. Items with only a hint of their owner are also
@@ -30,8 +30,8 @@ _OwnedItem = Chat | ExportedMemory | ExportedPerson
 class Owners:
     """Decides which user each imported item belongs to.
 
-    Items are assigned to `user`, who may be named `from_user` in the export. If `user` is None, they keep their
-    original users.
+    Items are assigned to `user`, who may be named `from_user` in the export. If the export has several users, the
+    others' items are left out. If `user` is None, all items keep their original users.
     """
 
     def __init__(self, user: str | None, from_user: str | None) -> None:

@@ -67,8 +67,8 @@ def _rate_line(line: str, words: frozenset[str], rule: Rule) -> tuple[bool, int]
 def find_successor(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> Rule | None:
     """Find the reworded version of a pinned rule, preferring rules on the same page.
 
-    It must share at least 60% of the words. We skip rules that reword another of the `old_rules`, such as the next row
-    of a table.
+    It must contain at least 60% of the words in the pinned rule's body. We skip rules that reword another of the
+    `old_rules`, such as the next row of a table.
     """
 
     def rank(rule: Rule) -> tuple[bool, int, int]:

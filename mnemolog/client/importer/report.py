@@ -23,7 +23,7 @@ class ImportReport:
       in the export.
     - `expired` memories and `private` conversations are omitted, as the export requests.
     - `failed` counts the `problems`. Lists stop at `MAX_LISTED` entries, but `notices` covers every shared memory that
-      was kept or pinned.
+      was kept or had a pin.
     - Spaces, sessions and events are DataRobot API objects from a user's mnemolog export.
     - `projects` lists the agents that receive coding agents' transcripts and memories.
     - `owners` maps the export's users to their agents.

@@ -102,7 +102,10 @@ class Restatements:
         return _WORD.sub(lambda word: "" if word[0] in shown_words else word[0], "\n".join(hidden_lines))
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
-        """Match a memory to the page's current units, allowing for markup that an older release left in its text."""
+        """Match a memory to the page's current units, allowing for markup that an older release left in its text.
+
+        Returns None if the page no longer contains all of the memory's lines, or if no unit matches.
+        """
         section = entry.metadata.get("section")
         body = remove_headings(entry.text, section)
         lines = [str(section or ""), *body.replace(ONE_ROW, "\n").split("\n")]

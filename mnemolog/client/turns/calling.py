@@ -1,6 +1,7 @@
 """Run a reply's tool calls, and store each result or record that the call is waiting or was skipped.
 
-Tools that were passed in a list rather than a dict ("listed" tools) run in a thread and survive cancellation.
+A *listed* tool is one that was passed in a list rather than a dict. In async runs, only listed tools survive
+cancellation, and the synchronous ones among them run in a thread. A *look-up* is a call to mnemolog's search tool.
 """
 
 from __future__ import annotations

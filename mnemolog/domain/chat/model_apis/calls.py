@@ -168,7 +168,7 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
 
 
 def select_open_calls(items: Iterable[Item]) -> list[Item]:
-    """Return the tool calls in a reply that are still waiting for a result. Calls that the provider runs are skipped.
+    """Return a reply's tool calls whose results the model has not seen. Calls that the provider runs are skipped.
 
     A result closes its call immediately, except in Vercel's SDK (whose parts have a `toolCallId`), where the model only
     sees it when the next step starts.

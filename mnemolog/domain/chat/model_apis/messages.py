@@ -164,7 +164,7 @@ def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tupl
 
 
 def _drop_redundant(extras: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop audio data that has a transcript, and the chunks that LangChain keeps alongside its merged calls."""
+    """Drop the audio data, keeping any transcript, and the chunks that LangChain keeps alongside its merged calls."""
     kept = {name: value for name, value in extras.items() if name != "tool_call_chunks"}
     if isinstance(audio := kept.get("audio"), Mapping):
         kept["audio"] = {name: value for name, value in audio.items() if name != "data"}
