@@ -1,4 +1,4 @@
-"""Precompute everything for a message search that doesn't depend on the message vectors."""
+"""Compute a message search's query vector, keyword scores and masks, before any message vector is read."""
 
 from __future__ import annotations
 

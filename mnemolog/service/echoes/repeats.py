@@ -5,8 +5,9 @@ large part of the claim. Longer texts are more likely to share a word by chance,
 subtracted.
 
 Words from the answer's question prove nothing on their own, but an answer can *confirm* a claim using them, as in "No,
-you are not allergic to peanuts". In that case, the words shared by the claim, question and answer must make up most of
-each. This is weighted by rarity, so filler such as "by the way" barely matters in any language.
+you are not allergic to peanuts". In that case, the words shared by the claim, question and answer must cover most of
+the claim. A smaller part is enough if it includes the claim's rarest word, and the claim makes up most of a sentence in
+both the question and the answer. Words are weighted by rarity, so filler such as "by the way" barely matters.
 
 In a language or script without a frequency list, shared words and numbers only indicate a possible echo, unless the
 claim is repeated literally.

@@ -1,4 +1,4 @@
-"""Run each kill scenario once under load. `make kill` repeats them and prints timings."""
+"""Run a selection of the kill scenarios once under load. `make kill` runs all of them, and prints timings."""
 
 from __future__ import annotations
 
