@@ -117,8 +117,10 @@ def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
     use(monkeypatch, second)
     ran(capsys, "audit", "import", "before")
     with Workers(second, shared_redis()):
-        assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["3", "1", "1"], "erased, held, retired"
-        assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["0"]
+        counts, _, on_hold = ran(capsys, "erasures", "apply", "list").partition("users under a legal hold: ")
+        assert re.findall(r"\d+", counts) == ["3", "1", "1"], "erased, held, retired"
+        assert on_hold.startswith("1;")
+        assert ran(capsys, "erasures", "apply", "list").startswith("0 restored items erased again\nusers under")
         assert_audit_passed(ran(capsys, "audit", "verify"))
     ran(capsys, "audit", "export", "after")
     text = (tmp_path / "after" / "facts.jsonl").read_text()
