@@ -120,6 +120,24 @@ def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_rou
         assert asyncio.run(run()) == 3
 
 
+@pytest.mark.parametrize("is_due", [False, True])
+def test_a_running_router_sends_its_position_only_when_a_check_is_due(inbox, tmp_path, monkeypatch, is_due):
+    """No sequencer runs, so every check finds that the log lacks the router's position."""
+    if is_due:
+        monkeypatch.setattr("mnemolog.workers.inbox.router._CHECK_SECONDS", 0)
+
+    async def run():
+        async with start_router(inbox.cluster) as router:
+            while router.position < 3:
+                await router.step()
+            await router.step()
+        async with inbox.open_sequencers(tmp_path) as sequencers:
+            return [command for command in await sequencers.commands() if b'"cutoff"' in command.value]
+
+    inbox.publish()
+    assert bool(asyncio.run(run())) == is_due
+
+
 def is_forwarding(_client, *arguments):
     """Return whether a call forwards events, rather than the position that a router sends at startup."""
     return not any(isinstance(argument, bytes) and b'"cutoff"' in argument for argument in arguments)
