@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
@@ -149,6 +150,13 @@ def test_a_missing_or_malformed_key_file_is_rejected(text: str, tmp_path: Path) 
     file.write_text(text)
     with pytest.raises(Invalid, match="key file"):
         KeyFile.read(file)
+
+
+def test_without_cryptography_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+    document = make_key_file()
+    monkeypatch.setitem(sys.modules, "cryptography.hazmat.primitives.asymmetric.ed25519", None)
+    with pytest.raises(Invalid, match="pip install cryptography"):
+        KeyFile(document)
 
 
 def test_a_signing_publisher_takes_its_tenant_and_actor_from_its_key() -> None:
