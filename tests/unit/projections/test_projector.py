@@ -6,6 +6,7 @@ import asyncio
 import copy
 from collections.abc import Sequence
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -255,6 +256,35 @@ def test_guarantee_6_a_prefetched_batch_is_applied_exactly_once_when_the_store_f
     while step(projector):
         pass
     assert views(lost) == rebuilt(pipeline)
+
+
+def test_a_failed_step_leaves_no_read_of_the_log_running(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller may close the log as soon as the step has raised."""
+    pipeline = Pipeline()
+    pipeline.say(*(add_memory(str(n)) for n in range(6)))
+    read_facts = pipeline.log.facts
+
+    async def hang_after_first_batch(partition: int, offset: int, limit: int) -> Sequence[FactRecord]:
+        if offset:
+            await asyncio.Event().wait()
+        return await read_facts(partition, offset, limit)
+
+    async def fail() -> None:
+        with pytest.raises(Unavailable):
+            await Projector(pipeline.log, Failing(1), batch_size=3).step()
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    monkeypatch.setattr(pipeline.log, "facts", hang_after_first_batch)
+    asyncio.run(fail())
+
+
+def test_the_projector_does_not_hash_the_facts_that_it_reads() -> None:
+    """No view needs a fact's link, and computing it would slow every write and every rebuild."""
+    pipeline = Pipeline()
+    pipeline.say(add_memory())
+    with patch("mnemolog.domain.codec.link_of", return_value=b"") as link_of:
+        assert step(Projector(pipeline.log, MemoryStore())) == 1
+    link_of.assert_not_called()
 
 
 def test_a_new_projector_resumes_from_the_stores_checkpoint() -> None:

@@ -18,6 +18,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.doubles.store import MemoryStore
@@ -160,3 +161,18 @@ def test_a_soft_deleted_sessions_key_can_be_reused(scene: Scene) -> None:
     again = scene.line.ask(create_session(scene.space, deduplication_key="k"))
     assert isinstance(again, Rejected)
     assert again.existing == new
+
+
+def test_a_deleted_session_is_listed_as_awaiting_erasure_only_for_its_own_tenant(scene: Scene) -> None:
+    index = StoreRetentionIndex(scene.line.store)
+    assert not asyncio.run(index.hidden_of("acme"))
+    scene.line.project()
+    assert [(hidden.kind, hidden.id) for hidden in asyncio.run(index.hidden_of("acme"))] == [("session", scene.session)]
+    assert not asyncio.run(index.hidden_of("other"))
+
+
+def test_a_malformed_id_matches_no_session_or_space(scene: Scene) -> None:
+    queries = StoreQueries(scene.line.store)
+    assert asyncio.run(queries.live("acme", "session", scene.session))
+    assert not asyncio.run(queries.live("acme", "session", "no-id"))
+    assert not asyncio.run(queries.live("acme", "space", "no-id"))
