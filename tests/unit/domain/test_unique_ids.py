@@ -24,6 +24,7 @@ from tests.support.sample_commands import (
     delete_memory,
     erase,
     erase_owner,
+    erase_range,
     put_memory,
 )
 
@@ -125,3 +126,13 @@ def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_finish
     assert all(versions for _, versions in took)
     gone = {(stream, version) for stream, versions in took for version in versions}
     assert gone == {(f.stream, f.version) for f, _ in story.log if not isinstance(f.payload, Erased)}
+
+
+def test_the_earlier_rules_still_erase_nothing_for_the_stale_row_of_a_duplicate_session() -> None:
+    """An audit of an old log must decide these steps as they were decided then."""
+    story = given(create_space(), rules=BEFORE)
+    space = story.id("space")
+    assert doubled(story, create_session(space), create_session(space)).facts
+    assert story.when(erase("session", story.id("session"))).facts
+    assert story.when(erase("space", space)).facts
+    assert story.when(erase_range("contents", space), by=ACTOR).only(Erased).took == ()

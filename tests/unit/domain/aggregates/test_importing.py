@@ -5,6 +5,7 @@ import pytest
 from mnemolog.domain.aggregates.memory import MemoryErased
 from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.rules import Rules
 from tests.support import sample_commands
 from tests.support.given import NOON, given
 
@@ -61,3 +62,45 @@ def test_guarantee_10_imported_memories_that_replace_each_other_do_not_block_the
         )
     )
     assert isinstance(story.when(sample_commands.delete_memory(FIRST)).facts[0].payload, MemoryErased)
+
+
+@pytest.mark.parametrize(
+    "take_back",
+    [sample_commands.delete_message, lambda message: sample_commands.undo({"message": message, "withdrawn": True})],
+    ids=["erased", "withdrawn"],
+)
+def test_a_memory_is_imported_only_while_its_stored_source_message_stands(take_back):
+    story = given(sample_commands.add_messages("hello", "again"))
+    source = story.facts[0].subject.removeprefix("message/")
+
+    def import_memory(identifier):
+        return sample_commands.import_records({"id": identifier, "fact": NEW_THINGS["memory"], "sources": [source]})
+
+    assert story.when(import_memory(FIRST)).facts
+    assert story.when(take_back(source)).facts
+    story.when(import_memory(SECOND)).refused(Reason.VERSION_MISMATCH, "erased or withdrawn")
+
+
+def import_session(*changes):
+    return sample_commands.import_space(
+        FIRST,
+        {"id": FIRST, "fact": {"change": "space"}},
+        {"id": SECOND, "fact": {"change": "opened", "participants": ["ann"]}},
+        *({"id": SECOND, "fact": change} for change in changes),
+    )
+
+
+def test_guarantee_1_the_events_of_an_import_must_be_in_order():
+    earlier, later = (
+        {"change": "event", "sequence": sequence, "body": {"content": "hello"}, "emitter": {"type": "agent"}}
+        for sequence in (0, 2)
+    )
+    story = given().when(import_session(later, earlier)).refused(Reason.VERSION_MISMATCH, "already used")
+    assert story.when(import_session(earlier, later)).facts
+
+
+def test_an_imported_change_cannot_add_a_trigger_that_the_server_has_disabled():
+    strategies = [{"type": "soft_delete", "trigger": {"never": True}}]
+    command = import_session({"change": "changed", "version": 2, "lifecycle_strategies": strategies})
+    given(rules=Rules(never_allowed=False)).when(command).refused(Reason.INVALID, "'never' is not enabled")
+    assert given(rules=Rules(never_allowed=True)).when(command).facts

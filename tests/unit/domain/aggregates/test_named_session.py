@@ -109,3 +109,8 @@ def test_an_erase_if_empty_command_is_rejected_once_the_container_has_content(ki
     story = given(add_event())
     erasure = ranges.Erase(target=ranges.ThingTarget(kind=kind, id=story.id(kind), if_empty=True))
     story.when(erasure).refused(Reason.NOT_FOUND, "no empty")
+
+
+def test_an_event_of_an_unknown_session_cannot_expire():
+    story = given(add_event())
+    story.when(expire("session", story.id("space"), story.now, sequence=0)).refused(Reason.NOT_FOUND)

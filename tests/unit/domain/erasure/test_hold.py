@@ -24,6 +24,7 @@ from tests.support.sample_commands import (
     erase,
     erase_owner,
     erase_person,
+    erase_range,
     expire,
     hold_person,
     update_memory,
@@ -97,3 +98,23 @@ def test_guarantee_8_a_hold_does_not_protect_a_user_with_the_same_name_in_anothe
     held = line.say(hold_person(slot=slot_in(space)), tenant="bolt")
     assert line.ask(delete_session(space, second, "support"), tenant="bolt").reason is Reason.HELD
     line.say(close_person(held), erase("space", space), tenant="bolt")
+
+
+def test_guarantee_7_an_erasure_that_began_before_a_hold_is_finished() -> None:
+    line = Pipeline()
+    line.say(add_memory())
+    erasure = line.say(erase_owner())
+    line.say(hold_person(slot=slot_of("acme")))
+    line.say(erase_range("owner", erasure))
+
+
+def test_guarantee_7_a_hold_protects_only_its_persons_sessions_in_a_space_that_is_already_erased() -> None:
+    """Older logs erased a space's own stream before its sessions."""
+    line = Pipeline()
+    space = line.say(create_space("support"))
+    hers, bobs = (line.say(create_session(space, "support", participants=[name])) for name in ("ann", "bob"))
+    line.say(delete_space(space, "support"))
+    line.say(erase_range("space", space))
+    line.say(hold_person(slot=slot_in(space)))
+    assert line.ask(erase("session", hers)).reason is Reason.HELD
+    line.say(erase("session", bobs))
