@@ -31,6 +31,7 @@ from mnemolog.domain.values.records import (
 )
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite_checkpoint import open_on
 from tests.support.brokers import Kafka
 from tests.support.doubles.log import MemoryLog
 
@@ -782,3 +783,27 @@ def test_guarantee_2_cached_records_equal_those_in_the_file(tmp_path: Path) -> N
         await other.close()
 
     asyncio.run(told())
+
+
+def test_a_rejected_database_file_is_not_left_open(tmp_path: Path) -> None:
+    """The caller may move the file aside while it handles the error, which Windows refuses for an open file."""
+    noise = tmp_path / "noise.db"
+    noise.write_bytes(b"this is no database at all" * 100)
+    with pytest.raises(Corrupt) as raised:
+        SqliteLog(noise, Clock())
+    assert not list(open_on(noise)), raised.value  # The error's traceback keeps the connection alive.
+
+
+@story
+async def test_guarantee_7_clearing_the_retry_of_an_erased_command_requests_a_rewrite(tmp_path: Path) -> None:
+    """Its facts were erased earlier, so the transaction has no tombstone."""
+    log = SqliteLog(tmp_path / "m.db", Clock())
+    await log.take(0)
+    await log.append(0, [command("retry", b"top-secret")])
+    assert await log.scrub()
+    assert not await log.copies()
+
+    await log.commit(0, transaction(1, forget=("retry",)))
+
+    assert await log.copies()
+    await log.close()

@@ -34,6 +34,18 @@ memory.add("after", user="ann")
 assert len(memory.list(user="ann")) == 2
 os._exit(0)
 """
+_FORKING_WRITER = """
+import os, sys
+from pathlib import Path
+from mnemolog.workers.log.sqlite import connect
+
+database = connect(Path(sys.argv[1]), durable=False)
+database.execute("CREATE TABLE notes (text)")
+if not os.fork():
+    print("forked", flush=True)
+    sys.stdin.read()
+os._exit(0)
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -94,6 +106,17 @@ def test_closing_the_last_connection_removes_the_write_ahead_log(tmp_path: Path)
     gc.collect()
     assert [file.name for file in tmp_path.iterdir()] == ["mnemolog.db"]
     assert len(list(Path("/dev/fd").iterdir())) <= descriptors
+
+
+@posix
+def test_a_forked_child_does_not_keep_the_locks_of_its_dead_parent(tmp_path: Path) -> None:
+    """Otherwise no other process could remove the write-ahead log for as long as the child lives."""
+    program = [sys.executable, "-c", _FORKING_WRITER, str(tmp_path / "mnemolog.db")]
+    with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        assert parent.stdout.readline() == b"forked\n"
+        assert parent.wait() == 0
+        read_in_other_process(tmp_path)
+        assert not FolderFiles(tmp_path).write_ahead_log.exists()
 
 
 def test_an_applications_own_sqlite_connection_keeps_its_locks(tmp_path: Path) -> None:

@@ -13,9 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.domain.values.records import START, OutcomeRecord, Transaction
 from mnemolog.workers.log import sqlite, sqlite_checkpoint
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
+from tests.support.system.sequencers import story
 from tests.support.waiting import until
 
 THRESHOLD = sqlite_checkpoint._EVERY
@@ -212,3 +214,18 @@ def test_a_failed_checkpoint_is_logged_and_the_thread_continues(
         until(lambda: is_checkpointed(path, "late"))
     finally:
         checkpointer.stop()
+
+
+@pytest.mark.parametrize(("pages", "is_long"), [(1, True), (10_000, False)])
+@story
+async def test_on_an_affected_sqlite_the_log_checkpoints_only_a_long_write_ahead_log(path, monkeypatch, pages, is_long):
+    """Automatic checkpoints are off, so the write-ahead log would grow without limit where no thread runs."""
+    monkeypatch.setattr(sqlite, "can_checkpoint_concurrently", lambda: False)
+    monkeypatch.setattr(sqlite, "_CHECKPOINT_AT_PAGES", pages)
+    outcomes = tuple(OutcomeRecord(f"latest-{number}", b"{}") for number in range(sqlite._CHECK_EVERY_ROWS))
+
+    log = sqlite.SqliteLog(path, lambda: 0)
+    await log.take(0)
+    await log.commit(0, Transaction(START, "c", control=False, outcomes=outcomes))
+    assert is_checkpointed(path, "latest-") is is_long
+    await log.close()

@@ -60,6 +60,8 @@ def test_slow_commits_shrink_the_limit_and_fast_commits_restore_it():
     limit = BatchLimit()
     limit.record_commit(100, seconds=20)
     assert limit.commands == 50
+    limit.record_commit(2, seconds=20)
+    assert limit.commands == 1
 
     limit.record_failure(1)
     assert limit.commands == 1

@@ -492,3 +492,54 @@ def test_a_replay_skips_control_records_and_tombstones() -> None:
         assert restarted.sequencing.state.offset == await partition.log.end(0)
 
     asyncio.run(story())
+
+
+# ---- control records, unreadable commands and prefetching ------------------------------------------------------------
+
+
+@pytest.mark.parametrize("write", [SequencerLoop.settle, SequencerLoop.write_control_record])
+def test_guarantee_9_a_control_record_skips_no_waiting_command(write) -> None:
+    async def story() -> None:
+        partition = make_partition()
+        await partition.sequencing.start()
+        await partition.log.append(0, [partition.record(sample_commands.add_memory(), "waiting")])
+
+        await write(partition.sequencing)
+
+        assert await partition.sequencing.step() is not None
+        assert isinstance((await partition.read_outcome("waiting")).result, Accepted)
+
+    asyncio.run(story())
+
+
+def test_an_unreadable_command_is_rejected_with_its_fault_and_not_as_a_bug(caplog) -> None:
+    async def story() -> None:
+        partition = make_partition()
+        await partition.sequencing.start()
+        unreadable = replace(partition.record(sample_commands.add_memory(), "unreadable"), value=b"{")
+        with pytest.raises(Malformed) as fault:
+            decode_command(unreadable)
+
+        (letter,) = (await partition.decide(unreadable)).dead_letters
+
+        assert letter.reason == (await partition.read_outcome("unreadable")).result.detail == str(fault.value)
+        assert "could not be processed" not in caplog.text
+
+    asyncio.run(story())
+
+
+def test_the_memories_that_a_batch_erases_are_loaded_in_one_read(monkeypatch) -> None:
+    async def story() -> None:
+        partition = make_partition()
+        await partition.sequencing.start()
+        added = await partition.decide(*(sample_commands.add_memory(f"text {n}") for n in range(3)))
+        streams = [fact.headers["stream"] for fact in added.facts]
+        partition.sequencing.save()
+        load_streams = Mock(wraps=partition.snapshot.load_streams)
+        monkeypatch.setattr(partition.snapshot, "load_streams", load_streams)
+
+        await partition.decide(*(sample_commands.erase("memory", own_id(stream)) for stream in streams))
+
+        load_streams.assert_called_once_with(streams)
+
+    asyncio.run(story())

@@ -1,0 +1,95 @@
+"""A partition's reader returns whole pages without duplicates, however the broker splits or fails its fetches."""
+
+from types import SimpleNamespace
+
+import pytest
+from aiokafka.errors import KafkaError
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_reader import PartitionReader
+from tests.support.system.sequencers import story
+
+pytestmark = pytest.mark.unit
+
+POLL_MS = 40
+
+
+class Consumer:
+    """A consumer of one committed transaction. Its records are at offsets 0 to 5, and its marker is at 6."""
+
+    def __init__(self, records_per_fetch=6):
+        self.is_failing = False
+        self.timeouts = []
+        self._records_per_fetch = records_per_fetch
+        self._position = 0
+        self._fetcher = SimpleNamespace()
+
+    def seek(self, _, offset):
+        self._position = offset
+
+    def pause(self, _):
+        """Do nothing."""
+
+    resume = pause
+
+    def last_poll_timestamp(self, _):
+        return len(self.timeouts)
+
+    def highwater(self, _):
+        return 7
+
+    last_stable_offset = highwater
+
+    async def position(self, _):
+        return self._position
+
+    async def getmany(self, partition, timeout_ms):
+        if self.is_failing:
+            raise KafkaError
+        self.timeouts.append(timeout_ms)
+        offsets = range(self._position, 6)[: self._records_per_fetch]
+        self._position = 7 if offsets.stop >= 6 else offsets.stop
+        return {partition: [SimpleNamespace(offset=offset, value=b"{}") for offset in offsets]} if offsets else {}
+
+
+def open_reader(consumer):
+    reader = PartitionReader(Cluster("unused", poll=POLL_MS / 1_000), "memory.facts", 0)
+    reader._consumer = consumer
+    return reader
+
+
+async def read_offsets(reader, start, limit):
+    return [record.offset for record in await reader.read(start, limit)]
+
+
+@story
+async def test_a_transaction_that_needs_several_fetches_is_returned_whole():
+    assert await read_offsets(open_reader(Consumer(records_per_fetch=2)), 0, 10) == [0, 1, 2, 3, 4, 5]
+
+
+@story
+async def test_no_record_is_returned_twice_after_a_failed_fetch():
+    """The failed read has moved the consumer, so its position no longer follows the cached records."""
+    consumer = Consumer()
+    reader = open_reader(consumer)
+    assert await read_offsets(reader, 0, 2) == [0, 1]
+
+    consumer.is_failing = True
+    with pytest.raises(Unavailable):
+        await reader.read(0, 2)
+    consumer.is_failing = False
+
+    assert await read_offsets(reader, 2, 2) == [2, 3]
+    assert await read_offsets(reader, 4, 10) == [4, 5]
+
+
+@story
+async def test_a_reader_does_not_poll_for_a_marker_that_it_has_passed():
+    consumer = Consumer()
+    reader = open_reader(consumer)
+    await reader.read(0, 10)
+    assert reader.pass_markers(6) == 7
+
+    assert not await reader.read(7, 10)
+    assert set(consumer.timeouts) == {POLL_MS}
