@@ -9,11 +9,11 @@ from types import SimpleNamespace
 from unittest.mock import DEFAULT, Mock
 
 import pytest
-from kafka.errors import KafkaTimeoutError, LogTruncationError, OffsetOutOfRangeError
+from kafka.errors import KafkaTimeoutError, LogTruncationError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.records import OutcomeRecord, Position
-from mnemolog.producers import Accepted, Outcome, Placed, Receipt, Unavailable, kafka_outcomes
+from mnemolog.producers import Accepted, NotAllowed, Outcome, Placed, Receipt, TopicMissing, Unavailable, kafka_outcomes
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -201,4 +201,25 @@ def test_losing_kafka_while_recovering_raises_unavailable_with_advice(topic):
     topic.beginning_offsets = Mock(side_effect=KafkaTimeoutError)
 
     with pytest.raises(Unavailable, match=r"cannot read outcomes from Kafka at kafka:9092: .*Call `outcomes` again"):
+        agent.receive(agent.publish())
+
+
+@pytest.mark.parametrize(
+    ("counts", "inbox", "reason"),
+    [([0], False, "does not exist"), ([0], True, "does not exist"), ([3], False, "not a mnemolog command topic")],
+)
+def test_a_missing_or_foreign_topic_is_refused(topic, counts, inbox, reason):
+    topic.partitions_for_topic = Mock(side_effect=map(range, counts))
+    outcomes = kafka_outcomes.KafkaOutcomes("kafka:9092", "", {})
+    with pytest.raises(TopicMissing, match=reason):
+        (outcomes.begin_for_inbox if inbox else outcomes.partitions_of)("events")
+
+
+@pytest.mark.parametrize("call", ["partitions_for_topic", "end_offsets", "poll"])
+def test_missing_read_access_is_reported_only_when_an_outcome_is_awaited(topic, call):
+    results = [{0, 1}, set()] if call == "partitions_for_topic" else TopicAuthorizationFailedError
+    setattr(topic, call, Mock(side_effect=results))
+    agent = Agent(topic)
+    agent.receive()
+    with pytest.raises(NotAllowed, match="read ACL"):
         agent.receive(agent.publish())

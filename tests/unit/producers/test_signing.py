@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,7 +18,8 @@ from mnemolog.domain.integrity.signatures import find_signature_flaw, proof_of
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.producers import Invalid, NotAllowed, Publisher, Unavailable
-from mnemolog.producers.signing import RENEWING, KeyFile, Signer, spoken_as
+from mnemolog.producers.server_connection import RequestRefused
+from mnemolog.producers.signing import RENEWING, KeyFile, Signer, renewed, spoken_as
 from tests.support.given import NOON
 from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
 
@@ -178,3 +180,19 @@ def test_a_signing_key_is_rejected_over_http(tmp_path: Path) -> None:
 
 def test_the_seed_in_a_key_file_gives_the_public_key_of_its_grant() -> None:
     assert KeyFile(make_key_file()).key.public == AGENT.public
+
+
+@pytest.mark.parametrize(
+    ("answer", "error", "reason"),
+    [
+        (RequestRefused(NotAllowed("the key is revoked")), NotAllowed, "revoked"),
+        ({}, Unavailable, "does not look like a mnemolog server"),
+        ([], Unavailable, "does not look like a mnemolog server"),
+    ],
+)
+def test_a_failed_renewal_gives_its_reason_and_closes_the_connection(monkeypatch, answer, error, reason) -> None:
+    server = Mock(ask=Mock(side_effect=[answer]))
+    monkeypatch.setattr("mnemolog.producers.signing.ServerConnection", lambda *_: server)
+    with pytest.raises(error, match=reason):
+        renewed(KeyFile(make_key_file()))
+    server.close.assert_called_once()
