@@ -324,3 +324,21 @@ def test_every_change_moves_a_memory_to_the_end_of_the_change_index() -> None:
         *_, (_, _, last) = asyncio.run(pipeline.store.page(0, index))
         assert last["id"] == first
         pipeline.say(add_memory("another"))
+
+
+@pytest.mark.parametrize(("count", "backlogs"), [(2, [False]), (3, [False]), (7, [True, True, False])])
+def test_a_projector_has_a_backlog_only_while_another_batch_is_waiting(count: int, backlogs: list[bool]) -> None:
+    pipeline = Pipeline()
+    pipeline.say(*(add_memory(str(n)) for n in range(count)))
+    projector = Projector(pipeline.log, pipeline.store, batch_size=3)
+    assert [projector.has_backlog for _ in iter(lambda: step(projector), 0)] == backlogs
+
+
+@pytest.mark.parametrize(("known_markers", "ends"), [(0, [1, 3]), (2, [3])])
+def test_guarantee_5_the_checkpoint_passes_markers_at_the_end_of_the_log(known_markers: int, ends: list[int]) -> None:
+    """Readers may wait for the log's end. Markers that the log already knows about need no separate write."""
+    pipeline = Pipeline(marker=lambda: 2)
+    pipeline.say(add_memory())
+    projector = Projector(pipeline.log, store := Watched(), pass_markers=lambda _, offset: offset + known_markers)
+    assert [step(projector), step(projector)] == [1, 0]
+    assert store.ends == ends

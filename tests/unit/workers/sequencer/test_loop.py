@@ -543,3 +543,23 @@ def test_the_memories_that_a_batch_erases_are_loaded_in_one_read(monkeypatch) ->
         load_streams.assert_called_once_with(streams)
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("write", [SequencerLoop.settle, SequencerLoop.write_control_record])
+def test_guarantee_9_deleted_markers_are_not_mistaken_for_lost_commands(write) -> None:
+    async def story() -> None:
+        partition = make_partition([2])
+        await partition.sequencing.start()
+        await partition.decide(sample_commands.add_memory())
+
+        await write(partition.sequencing)
+        end = await partition.log.end(0)
+        await partition.sequencing.settle()
+        assert await partition.log.end(0) == end, "a settled partition writes nothing"
+
+        partition.log.expire(0, 3)
+        restarted = Partition(partition.log.again())
+        await restarted.sequencing.start()
+        assert restarted.sequencing.state.position == Position(0, 3)
+
+    asyncio.run(story())

@@ -7,11 +7,13 @@ import itertools
 import sqlite3
 from contextlib import closing
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from mnemolog.domain.codec import Envelope, decode_fact, encode_command
 from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer import loop, replay, state
@@ -219,5 +221,91 @@ def test_saving_an_erasure_evicts_the_message_from_the_state_cache(partition):
         await partition.decide(sequencing, sample_commands.delete_message(identifier))
         sequencing.save()
         assert sequencing.state.group_of(identifier) is None
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("role", ["owner", "standby"])
+def test_guarantee_7_the_last_save_repeats_a_postponed_scrub(role):
+    """Every change is saved by then, but the file still has old copies of the erased rows."""
+    partition, snapshot = Partition(None, None), MemorySnapshot(bytes(32))
+    snapshot.scrub = Mock(side_effect=[False, True])
+
+    async def story():
+        owner = SequencerLoop(
+            partition.log, lambda: snapshot if role == "owner" else MemorySnapshot(bytes(32)), Rules()
+        )
+        await owner.start()
+        await partition.decide(owner, *messages(1), sample_commands.delete_conversation())
+        if role == "owner":
+            return owner
+        standby = Standby(partition.log, lambda: snapshot, 0)
+        await standby.catch_up()
+        return standby
+
+    snapshot_writer = asyncio.run(story())
+    for _ in range(3):
+        snapshot_writer.save()
+    assert snapshot.scrub.call_count == 2
+
+
+def test_guarantee_7_a_standby_saves_an_erasure_while_the_log_is_unavailable(partition, monkeypatch):
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(1), sample_commands.delete_conversation())
+        standby = partition.create_standby()
+        await standby.catch_up()
+        assert partition.saved_offset == 0
+
+        monkeypatch.setattr(partition.log, "end", Mock(side_effect=Unavailable))
+        partition.seconds = 4.5
+        with pytest.raises(Unavailable):
+            await standby.catch_up()
+        assert partition.saved_offset == owner.state.offset
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_a_standby_reports_a_postponed_save_and_keeps_the_changes(partition, monkeypatch, is_saved):
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(2))
+        standby = partition.create_standby()
+        await standby.catch_up()
+        assert not standby.has_failed_to_save
+
+        if not is_saved:
+            monkeypatch.setattr(SqliteSnapshot, "save", lambda *_: False)
+        partition.seconds = 31
+        await standby.catch_up()
+        assert standby.has_failed_to_save != is_saved
+
+        successor = partition.create_loop()
+        await successor.start(standby.hand_over)
+        transaction = await partition.decide(successor, *messages(1))
+        assert decode_fact(transaction.facts[0]).payload.number == 2
+
+    asyncio.run(story())
+
+
+def test_guarantee_1_a_standby_never_saves_a_state_that_it_has_handed_over(partition, monkeypatch):
+    """After a failed commit, that state contains facts that the log lacks."""
+
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(2))
+        standby, successor = partition.create_standby(), partition.create_loop()
+        await standby.catch_up()
+        await successor.start(standby.hand_over)
+
+        monkeypatch.setattr(partition.log, "commit", Mock(side_effect=Unavailable))
+        with pytest.raises(Unavailable):
+            await partition.decide(successor, *messages(1))
+        standby.save()
+        assert partition.saved_offset == 0
 
     asyncio.run(story())
