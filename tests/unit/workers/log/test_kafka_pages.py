@@ -6,6 +6,7 @@ import pytest
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.workers.log import kafka_reader
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_reader import PartitionReader
 from tests.support.system.sequencers import story
@@ -93,3 +94,19 @@ async def test_a_reader_does_not_poll_for_a_marker_that_it_has_passed():
 
     assert not await reader.read(7, 10)
     assert set(consumer.timeouts) == {POLL_MS}
+
+
+@pytest.mark.parametrize(("limit", "offset"), [(2, 2), (2, 6), (10, 3)])
+@story
+async def test_passing_markers_never_skips_records(limit, offset):
+    reader = open_reader(Consumer())
+    assert reader.pass_markers(offset) == offset
+    await reader.read(0, limit)
+    assert reader.pass_markers(offset) == offset
+
+
+@story
+async def test_guarantee_5_a_read_that_cannot_reach_the_known_end_raises_unavailable(monkeypatch):
+    monkeypatch.setattr(kafka_reader, "time", SimpleNamespace(monotonic=iter(range(0, 1_000, 5)).__next__))
+    with pytest.raises(Unavailable, match="has not responded for 30 s"):
+        await open_reader(Consumer()).read(0, 10, known_end=8)
