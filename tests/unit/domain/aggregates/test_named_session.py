@@ -5,11 +5,13 @@ from itertools import count
 import pytest
 from pydantic import ValidationError
 
-from mnemolog.domain.aggregates.named_session import find_slot
+from mnemolog.domain.aggregates.named_session import AddEvent, find_slot
 from mnemolog.domain.aggregates.session import EventAppended, EventDeleted, SessionCreated, SessionErased
 from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.aggregates.space import SpaceCreated
 from mnemolog.domain.erasure import ranges
+from mnemolog.domain.references import NO_PARTICIPANT
+from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import DAY
 from tests.support import sample_commands as commands
@@ -114,3 +116,15 @@ def test_an_erase_if_empty_command_is_rejected_once_the_container_has_content(ki
 def test_an_event_of_an_unknown_session_cannot_expire():
     story = given(add_event())
     story.when(expire("session", story.id("space"), story.now, sequence=0)).refused(Reason.NOT_FOUND)
+
+
+@pytest.mark.parametrize("user", ["client/sb", SHARED, NO_PARTICIPANT])
+def test_guarantee_10_a_reserved_name_can_have_no_events(user):
+    with pytest.raises(ValidationError, match="reserved"):
+        add_event(user=user)
+
+
+def test_guarantee_10_the_events_of_one_command_belong_to_one_session():
+    first, second = add_event("a"), add_event("b")
+    with pytest.raises(ValidationError, match="same session"):
+        AddEvent(target=first.target, parts=first.parts + second.parts)
