@@ -2,9 +2,11 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from mnemolog.domain.events.pacing import MIN_LIMIT
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
@@ -107,3 +109,17 @@ def test_light_traffic_does_not_read_the_store(monkeypatch):
     simulation = Simulation(monkeypatch, 50)
     simulation.run(0.05, cost=1_000)
     assert (simulation.sent[0], simulation.reads) == (50, 0)
+
+
+def test_nothing_is_admitted_if_the_wait_for_room_times_out(monkeypatch):
+    monkeypatch.setattr(pacing, "_WAIT_SECONDS", 0)
+    pacer = Pacer(AsyncMock(return_value=None), lambda: 0.0)
+
+    async def admit():
+        async with pacer.admit([(0, MIN_LIMIT)], {0: 1}) as count:
+            return count
+
+    async def admit_twice():
+        return [await admit(), await admit()]
+
+    assert asyncio.run(admit_twice()) == [1, 0]

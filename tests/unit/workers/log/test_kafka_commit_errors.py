@@ -76,8 +76,9 @@ async def test_a_failed_takeover_closes_its_producer_and_allows_no_commit(error,
 async def test_guarantee_1_a_writer_aborts_a_refused_commit_and_never_commits_again(error, broker_error, raised):
     writer = await open_failing_writer(error, broker_error)
     producer = writer._producer
-    with pytest.raises(raised):
+    with pytest.raises(raised) as refused:
         await writer.commit({})
+    assert isinstance(refused.value.__cause__, type(broker_error) if broker_error else error)
     producer.abort_transaction.assert_awaited_once()
     producer.stop.assert_awaited_once()
     with pytest.raises(Fenced, match="its last transaction failed"):

@@ -1,6 +1,7 @@
 """A partition's reader returns whole pages without duplicates, however the broker splits or fails its fetches."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from aiokafka.errors import KafkaError
@@ -110,3 +111,15 @@ async def test_guarantee_5_a_read_that_cannot_reach_the_known_end_raises_unavail
     monkeypatch.setattr(kafka_reader, "time", SimpleNamespace(monotonic=iter(range(0, 1_000, 5)).__next__))
     with pytest.raises(Unavailable, match="has not responded for 30 s"):
         await open_reader(Consumer()).read(0, 10, known_end=8)
+
+
+@story
+async def test_a_slow_broker_is_not_mistaken_for_the_end_while_a_marker_is_due(monkeypatch):
+    """The consumer still reports the end from an earlier answer, but the broker has a newer record."""
+    monkeypatch.setattr(kafka_reader, "time", SimpleNamespace(monotonic=lambda: 0.0))
+    consumer = Consumer()
+    reader = open_reader(consumer)
+    await reader.read(0, 2)
+
+    consumer.getmany = AsyncMock(side_effect=[{}, {reader._tp: [SimpleNamespace(offset=7, value=b"{}")]}])
+    assert await read_offsets(reader, 7, 1) == [7]
