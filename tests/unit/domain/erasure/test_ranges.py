@@ -11,7 +11,8 @@ from mnemolog.domain.aggregates.session import EventDeleted, SessionDeleted, Ses
 from mnemolog.domain.aggregates.space import SpaceDeleted
 from mnemolog.domain.aggregates.state import Ended, MemoryState, SessionState, SpaceState
 from mnemolog.domain.codec import decode_fact, link_of
-from mnemolog.domain.erasure.ranges import Erased, Took
+from mnemolog.domain.erasure.owner import Bound, OwnerErased
+from mnemolog.domain.erasure.ranges import Erased, Took, not_hidden
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.integrity import hash_chain
 from mnemolog.domain.values.outcomes import Reason
@@ -33,6 +34,7 @@ from tests.support.sample_commands import (
     delete_message,
     delete_session,
     delete_space,
+    erase_owner,
     erase_range,
     event,
     update_events,
@@ -291,6 +293,32 @@ def test_a_partly_erased_memory_or_space_keeps_no_owner_or_key(monkeypatch: pyte
     assert story.body(story.stream("memory")) == MemoryState(deleted=True)
     assert not erase(story, "space", space).ended
     assert story.body(story.stream("space")) == SpaceState(deleted=True)
+
+
+def test_a_partly_erased_space_is_due_whatever_the_cutoff(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 1)
+    story = given(create_space(), lambda s: delete_space(s.id("space")))
+    command = erase_range("space", story.id("space"), cutoff=0)
+    story.when(command, by="worker/eraser").refused(Reason.NOT_DUE)
+    assert not erase(story, "space", story.id("space")).ended
+    assert story.when(command, by="worker/eraser").facts
+
+
+def test_a_session_is_not_erased_just_because_its_space_is_missing_from_the_log() -> None:
+    story = session()
+    story.state = State(MemorySnapshot(KEY))
+    for fact, _ in story.log:
+        if fact.stream != story.stream("space"):
+            story.state.apply(evolve(story.state, fact))
+    assert story.when(erase_range("session", story.id("session")), by="worker/eraser").result == not_hidden()
+
+
+def test_a_bounded_erasure_of_an_owner_is_rejected_if_nothing_visible_is_below_the_bound() -> None:
+    story = given(add_memory(), lambda s: delete_memory(s.id("memory")), add_memory())
+    too_early, in_time = (erase_owner().model_copy(update={"parts": (Bound(below=below),)}) for below in (2, 3))
+    story.when(too_early).refused(Reason.NOT_FOUND)
+    story.when(in_time).then(OwnerErased)
+    story.when(in_time).refused(Reason.NOT_FOUND)
 
 
 @pytest.mark.parametrize("limit", [1, 500])
