@@ -14,6 +14,8 @@ from kafka.errors import KafkaTimeoutError, LogTruncationError, OffsetOutOfRange
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.records import OutcomeRecord, Position
 from mnemolog.producers import Accepted, NotAllowed, Outcome, Placed, Receipt, TopicMissing, Unavailable, kafka_outcomes
+from mnemolog.producers.outcome_partition import _MAX_RANGES, OutcomePartition
+from tests.support.publishing import make_receipt
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -142,6 +144,26 @@ def test_waiting_for_several_receipts_skips_the_records_between_them(topic):
     topic.append_others(MANY)
 
     assert agent.receive(agent.publish(), old) == PAGE + 1
+
+
+def test_a_search_for_an_old_outcome_advances_even_after_many_separate_reads():
+    """Only a limited number of ranges is remembered. Forgetting the search's own would repeat its first page."""
+    partition = OutcomePartition(0, fetch_offset=lambda _: 0)
+    for start in range(MANY, MANY + 2 * _MAX_RANGES, 2):
+        partition.record_read(range(start, start + 1), HOUR_MS)
+
+    old = make_receipt(0)
+    for start in range(0, 3 * PAGE, PAGE):
+        assert partition.choose_offset(old, 0) == start
+        partition.record_read(range(start, start + PAGE), 0)
+
+
+def test_an_unacknowledged_command_does_not_block_a_caller_past_its_deadline(topic):
+    answer = Mock(settled=lambda _: False, placed=Mock(side_effect=AssertionError("waits for the broker")))
+    receipt = Receipt("command", answer)
+
+    Agent(topic).outcomes.listen([receipt], time.monotonic())
+    assert receipt.outcome() is None
 
 
 def test_a_backlog_is_read_once_with_a_single_lookup(topic):

@@ -259,6 +259,16 @@ def test_a_forked_process_neither_waits_for_nor_closes_its_parents_client(client
     assert not clients[0].closings
 
 
+def test_a_forked_process_cannot_wait_for_an_outcome_that_only_its_parent_will_receive(monkeypatch):
+    transport = PerProcess(FakeTransport)
+    answered, pending = transport.send(COMMAND), transport.send(COMMAND)
+    transport.listen([answered], 0)
+    fork(monkeypatch)
+    transport.listen([answered], 0)
+    with pytest.raises(Invalid, match="before the process forked"):
+        transport.listen([answered, pending], 0)
+
+
 def test_a_forked_process_does_not_reopen_a_closed_publisher(monkeypatch):
     transport = PerProcess(FakeTransport)
     transport.close()
