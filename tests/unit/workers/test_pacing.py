@@ -123,3 +123,27 @@ def test_nothing_is_admitted_if_the_wait_for_room_times_out(monkeypatch):
         return [await admit(), await admit()]
 
     assert asyncio.run(admit_twice()) == [1, 0]
+
+
+def test_a_router_waits_while_another_is_still_sending_the_batch_that_filled_the_partition(monkeypatch):
+    """The batch uses capacity already, but is tracked only once it has been sent."""
+    simulation = Simulation(monkeypatch, 50)
+
+    async def admit_second():
+        async with simulation.pacer.admit([(0, COST)], {0: 2}) as count:
+            return count
+
+    async def sleep(seconds):
+        await asyncio.sleep(0)
+        await simulation.sleep(seconds)
+
+    async def story():
+        async with simulation.pacer.admit([(0, MIN_LIMIT)], simulation.sent):
+            second = asyncio.create_task(admit_second())
+            await asyncio.sleep(0)
+            assert (simulation.reads, second.done()) == (1, False)
+            simulation.sent[0] = 1
+        assert await second == 1
+
+    monkeypatch.setattr(pacing.asyncio, "sleep", sleep)
+    asyncio.run(story())

@@ -86,6 +86,21 @@ def test_an_empty_write_ahead_log_needs_no_restart(path):
         assert restart_wal(path, database, database, "SELECT 1") is True
 
 
+def test_the_write_ahead_log_keeps_its_space_again_after_a_forced_restart(path):
+    """Commits that extend the file are slower to flush than those that overwrite it."""
+    wal = path.with_name(f"{path.name}-wal")
+    with closing(sqlite.connect(path, durable=False)) as database, closing(sqlite3.connect(path)) as locking:
+        database.execute("CREATE TABLE filler (value)")
+        assert restart_wal(path, database, locking, "INSERT INTO filler VALUES (1)")
+        database.execute("INSERT INTO filler VALUES (zeroblob(100000))")
+        size = wal.stat().st_size
+
+        database.execute("PRAGMA wal_checkpoint(FULL)").fetchall()
+        database.execute("INSERT INTO filler VALUES (2)")
+
+        assert wal.stat().st_size == size
+
+
 def test_a_forked_child_closes_the_descriptors_that_hold_the_locks(path):
     """Otherwise the locks would outlive the parent."""
     path.touch()

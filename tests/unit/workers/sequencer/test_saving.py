@@ -16,7 +16,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer import loop, replay, state
+from mnemolog.workers.sequencer import loop, replay, snapshot_sqlite, state
 from mnemolog.workers.sequencer import standby as standby_module
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
@@ -309,3 +309,13 @@ def test_guarantee_1_a_standby_never_saves_a_state_that_it_has_handed_over(parti
         assert partition.saved_offset == 0
 
     asyncio.run(story())
+
+
+def test_guarantee_7_a_scrub_that_fails_on_a_full_disk_is_reported_and_not_counted_as_done(partition, monkeypatch):
+    full = sqlite3.OperationalError("database or disk is full")
+    full.sqlite_errorcode, full.sqlite_errorname = 13, "SQLITE_FULL"
+    monkeypatch.setattr(snapshot_sqlite, "truncate_wal", Mock(side_effect=full))
+    errors = []
+
+    assert SqliteSnapshot(partition.database, Rules(), errors.append).scrub() is False
+    assert [error.__cause__ for error in errors] == [full]

@@ -1,6 +1,7 @@
 """The state's caches never change an answer, whether they are filled, evicted or outdated by a save."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -52,3 +53,17 @@ def test_guarantee_7_a_row_that_is_listed_again_after_a_save_is_not_skipped_as_e
     assert list_after({0: None}) == []
     assert list_after({0: first}) == [first]
     assert list_after({1: second}) == [first, second]
+
+
+def test_the_memories_of_an_erased_owner_are_loaded_in_one_read(monkeypatch):
+    pipeline = Pipeline()
+    names = [stream("acme", "memory", pipeline.say(sample_commands.add_memory())) for _ in range(3)]
+    pipeline.say(sample_commands.add_message("not a memory"))
+    owner = pipeline.say(sample_commands.erase_owner())
+    pipeline.sequencings[0].save()
+    load_streams = Mock(wraps=pipeline.snapshots[0].load_streams)
+    monkeypatch.setattr(pipeline.snapshots[0], "load_streams", load_streams)
+
+    pipeline.say(sample_commands.erase_range("owner", owner))
+
+    load_streams.assert_called_once_with(names)
