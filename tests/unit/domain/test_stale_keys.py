@@ -4,6 +4,7 @@ import pytest
 
 from mnemolog.domain.aggregates.message import message_of
 from mnemolog.domain.aggregates.named_session import AddEvent
+from mnemolog.domain.erasure.owner import Bound, EraseOwner
 from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import DAY
@@ -37,6 +38,7 @@ SESSION = commands.create_space(), on_space(commands.create_session)
 APPEND = on_session(commands.append_events, commands.event())
 DESCRIBE = on_session(commands.update_session, description="old")
 EDIT = on_session(commands.update_events, commands.change(0, "edited"))
+ERASE_OLDEST = EraseOwner(target=commands.erase_owner().target, parts=(Bound(below=1),))
 
 # In each scenario, the second-to-last command is retried.
 GONE = {
@@ -72,6 +74,7 @@ STANDING = {
     "messages": (commands.add_messages("one", "two"), commands.add_message()),
     "a deletion": (commands.add_message(), commands.delete_conversation(), commands.add_message()),
     "an owner's erasure": (ADD, commands.erase_owner(), ADD),
+    "the erasure of an owner's oldest data": (ADD, ERASE_OLDEST, ADD),
     "a policy": (commands.set_retention(message_days=1), ADD),
     "a session": (*SESSION, DESCRIBE),
     "a session's description": (*SESSION, DESCRIBE, APPEND),
