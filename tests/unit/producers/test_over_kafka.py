@@ -170,6 +170,12 @@ def test_a_failed_start_closes_the_consumer(outcomes, inbox, check):
     outcomes.close.assert_called_once()
 
 
+def test_the_producer_never_asks_the_broker_to_create_a_topic(clients):
+    """A topic that is deleted while a publisher runs would come back with the broker's default settings."""
+    connect()
+    assert clients[0].config["allow_auto_create_topics"] is False
+
+
 def test_a_misspelled_option_is_refused():
     with pytest.raises(Invalid, match=r"^lingre_ms: not an option"):
         connect(linger_ms=1, fetch_max_wait_ms=1, lingre_ms=1)
