@@ -28,6 +28,7 @@ class Simulation:
         self.processed = [0.0] * len(rates)
         self.longest_wait = 0.0
         self.reads = 0
+        self.batch_sizes = []
         self.is_store_down = False
         self.pacer = Pacer(self.read_checkpoint, lambda: self.now)
         monkeypatch.setattr(pacing, "asyncio", SimpleNamespace(sleep=self.sleep, timeout=asyncio.timeout))
@@ -58,6 +59,7 @@ class Simulation:
                 async with self.pacer.admit(loads, self.sent) as count:
                     for partition, _ in loads[:count]:
                         self.sent[partition] += 1
+                self.batch_sizes.append(count)
                 await self.sleep(count / ROUTER_RATE)
 
         before = self.processed[0]
@@ -95,6 +97,47 @@ def test_a_quiet_period_does_not_permit_a_burst_of_large_commands(monkeypatch):
     simulation.rates[0] = 5
     simulation.run(20, cost=500_000)
     assert simulation.longest_wait < 3
+
+
+def test_a_pause_between_backlogs_does_not_shrink_the_batches(monkeypatch):
+    simulation = Simulation(monkeypatch, 30)
+    simulation.run(20)
+    simulation.batch_sizes.clear()
+    for _ in range(10):
+        asyncio.run(simulation.sleep(60))
+        simulation.run(0.01)
+    assert min(simulation.batch_sizes) > 0.8 * 30  # about one second of work
+
+
+def test_the_limit_falls_if_a_partition_has_slowed_down_during_a_pause(monkeypatch):
+    simulation = Simulation(monkeypatch, 50)
+    simulation.run(20)
+    asyncio.run(simulation.sleep(60))
+    simulation.rates[0] = 10
+    simulation.run(30)
+
+    simulation.longest_wait = 0
+    simulation.run(30)
+    assert simulation.longest_wait < 3
+
+
+def test_a_batch_waits_for_all_of_its_partitions_instead_of_being_split(monkeypatch):
+    simulation = Simulation(monkeypatch, 10, 10)
+    assert asyncio.run(admit_behind_full_partition(simulation)) == 3
+
+
+def test_a_batch_is_split_if_one_of_its_partitions_stays_full(monkeypatch):
+    simulation = Simulation(monkeypatch, 10, 0)
+    assert asyncio.run(admit_behind_full_partition(simulation)) == 1
+    assert simulation.now < 1.5
+
+
+async def admit_behind_full_partition(simulation):
+    """Fill partition 1, then return how many records of a batch for both partitions are admitted."""
+    async with simulation.pacer.admit([(1, 2 * MIN_LIMIT)], simulation.sent):
+        simulation.sent[1] = 1
+    async with simulation.pacer.admit([(0, COST), (1, COST), (0, COST)], simulation.sent) as count:
+        return count
 
 
 def test_the_router_continues_while_the_store_is_down(monkeypatch):
