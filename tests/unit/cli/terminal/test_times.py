@@ -101,6 +101,12 @@ def test_an_invalid_time_is_rejected_with_examples(text: str) -> None:
         instant("--as-of", text)
 
 
+@pytest.mark.parametrize("text", ["999999999", "1799064000.5", "20270104123000", "20270104"])
+def test_a_rejected_number_is_explained_with_the_accepted_lengths_of_a_unix_time(text: str) -> None:
+    with pytest.raises(BadConfiguration, match="a number must be a Unix time of 10, 13 or 16 digits"):
+        instant("--as-of", text)
+
+
 def test_an_inexact_time_is_echoed_as_it_was_interpreted(capsys: pytest.CaptureFixture[str]) -> None:
     instant("--since", "2026-12-16T14:30:00Z")
     assert capsys.readouterr() == ("", "")
