@@ -41,7 +41,7 @@ def test_pipeline_benchmark_reports_every_stage(request):
     require_peers(PEER_PACKAGES, "kafka-peers")
     qdrant = qdrants.killable()
     request.addfinalizer(qdrant.remove)
-    rows = read_table(run_benchmark("bench.pipeline", "--seconds", 1, "--backlog", 40, qdrant=qdrant.url))
+    rows = read_table(run_benchmark("bench.pipeline.__main__", "--seconds", 1, "--backlog", 40, qdrant=qdrant.url))
     headlines = {title: cells["A backlog"] for title, cells in rows.items() if title.startswith("**")}
     assert len(headlines) == 5
     assert all(headlines.values()), f"a part has no figure for the backlog: {headlines}"
