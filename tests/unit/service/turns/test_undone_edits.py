@@ -65,6 +65,20 @@ def test_undoing_a_whole_chat_or_a_later_turn_does_not_revert_an_edit(ann):
     assert read_state(ann) == ([], [])
 
 
+@pytest.mark.parametrize("edit_count", [1, 2])
+def test_undoing_an_edit_restores_nothing_if_the_whole_chat_was_already_undone(ann, edit_count):
+    talk = ann.conversation("health")
+    edit = talk.begin_turn("I take aspirin.", edits=store_chat(ann)).question
+    if edit_count == 2:
+        talk.begin_turn("I take no medicine.", edits=edit.id)
+    ann.undo(conversation="health").apply()
+
+    plan = ann.undo(conversation="health", since=edit.created)
+    plan.apply()
+    assert not plan.changes
+    assert read_state(ann) == ([], [])
+
+
 def test_undoing_a_writer_reverts_that_writers_edit(call, context):
     program, chat = context(), {"user": "ann", "name": "health"}
     impostor = replace(program, principal=replace(program.principal, actor="token/impostor"))
