@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from mnemolog import SHARED
 from mnemolog.client import Conflict, NotFound
+from mnemolog.domain.aggregates.undo import is_abandonment
 from tests.support.laws.oracle import Oracle, View
 from tests.support.laws.words import TOPICS, Thing, Word
 
@@ -101,6 +102,11 @@ class Story:
     def list_missing_sources(self) -> set[str]:
         ids = {item.id for item in self.given}
         return ids and ids - {record["id"] for record in self.export_records()}
+
+    def list_undone_sources(self) -> set[str]:
+        ids = {item.id for item in self.given}
+        withdrawn = [row for row in self.export_records() if row["id"] in ids and row.get("withdrawn")] if ids else []
+        return {row["id"] for row in withdrawn if not is_abandonment(row["undo"])}
 
     def is_history_stored(self) -> bool:
         return bool(self.history and self.chat(self.history[0]["ref"]).messages(withdrawn=False))

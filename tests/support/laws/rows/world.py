@@ -68,11 +68,12 @@ def memories_expire(story):
 
 
 def _sweep(story, **policy):
-    missing_before = story.list_missing_sources()
+    # A message that expires after it was undone counts as erased (ADR 0075).
+    erased_ids = story.list_missing_sources() | story.list_undone_sources()
     had_history = story.is_history_stored()
     yield partial(story.store.sweep, **policy)
     story.has_history_expired |= had_history and not story.is_history_stored()
-    story.expired_ids |= story.list_missing_sources() - missing_before
+    story.expired_ids |= story.list_missing_sources() - erased_ids
 
 
 @under(Law.COPY)
