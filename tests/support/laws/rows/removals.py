@@ -123,6 +123,8 @@ def reverse_undo(story):
     undo = need(story.undos)[-1]
     taken = {ban.word for ban in story.expect.bans if ban.cause == undo.label}
     need(undo.thing.is_shared or taken & story.shown["export"])  # Reversing a fully erased undo may fail.
+    if "month passes with policy" in story.rows.values():  # The words may remain in a memory that the undo skipped.
+        need(any(record.get("undo") == undo.id for record in story.export_records()))
     story.undos.pop()
     story.send_twice(story.memory.undo(of=undo.id, user=story.name_owner(undo.thing)["user"]).apply)
 

@@ -13,6 +13,7 @@ from mnemolog.integrations._shared import iter_entries, open_memory
 from mnemolog.service.recall.source_filter import warn_of_uncopied_keys
 from tests.support import models
 from tests.support.careful_model import CarefulModel, list_texts, say
+from tests.support.turns import call_tool
 
 pytestmark = pytest.mark.unit
 HOME, NEW_HOME = "The user lives at 12 Alder Row in Upper Mikabu near the harbour.", "The user lives at 5 Birch Lane."
@@ -232,6 +233,19 @@ def test_an_answer_that_took_a_forgotten_fact_from_its_own_chat_is_hidden(person
     if is_erased:
         person.delete(fact.id)
     assert "Alder" not in recall(person, threshold=0)
+
+
+@pytest.mark.parametrize("uses_tool", [True, False])
+def test_an_answer_with_no_recalled_context_is_hidden_only_if_a_tool_could_supply_the_forgotten_fact(person, uses_tool):
+    say(person, "home", ADDRESS)
+    turn = person.conversation("shop").begin_turn("Where does my order go?", budget=0)
+    if uses_tool:
+        turn.finish(call_tool("c1"))
+        turn.add_result(turn.calls[0], HOME)
+    turn.finish("To 12 Alder Row in Upper Mikabu.")
+
+    say(person, "request", REQUEST)
+    assert ("Alder" in recall(person, threshold=0)) != uses_tool
 
 
 def test_copied_metadata_applies_in_searches_and_lists_and_does_not_count_as_an_edit(person):
