@@ -111,7 +111,11 @@ class Rereader:
 
     async def catch_up(self, partition: int) -> None:
         """Read the records that were appended to a partition since the last call, or since the first pass began."""
-        async for page in pages(self._log, partition, self._next_offsets[partition]):
+        end = await self._log.end(partition)
+        if end <= self._next_offsets[partition]:
+            return
+
+        async for page in pages(self._log, partition, self._next_offsets[partition], end):
             self._next_offsets[partition] = page[-1].offset + 1
             for record in filter(self._is_relevant, page):
                 self._hiding.learn([record])
@@ -120,6 +124,10 @@ class Rereader:
                 else:
                     self._on_new_fact(record)
             await asyncio.sleep(0)  # SQLite never yields, so let other requests run.
+
+        # Skip Kafka's last transaction marker. Reading it again would leave a fetch waiting at the broker, which would
+        # delay the next batch.
+        self._next_offsets[partition] = end
 
     def _is_relevant(self, record: FactRecord) -> bool:
         name = record.headers.get("stream")
