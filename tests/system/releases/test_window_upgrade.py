@@ -98,18 +98,19 @@ def test_guarantee_3_retries_are_recognised_once_the_last_old_sequencer_has_stop
         assert (report["differences"], report["folded"]) == (0, 0)
 
 
-def write_and_retry(publisher, kept, stop):
+def write_and_retry(publisher, kept, stop, writing):
     """Send each memory twice, repeat an earlier key, and erase every third memory. Record the others in `kept`."""
     for number in itertools.count():
         memory = {"agent": "assistant", "invoker": BUSY, "content": f"Note {number}", "key": str(number)}
-        receipts = [publisher.add_memory(**memory) for _ in range(2)]
-        first, retry = (publisher.outcome(receipt, 180).result for receipt in receipts)
-        assert first.facts == retry.facts
-        assert add(publisher, str(number // 2)).repeated
-        if number % 3:
-            kept.append(memory["content"])
-        else:
-            erase(publisher, first)
+        with writing:
+            receipts = [publisher.add_memory(**memory) for _ in range(2)]
+            first, retry = (publisher.outcome(receipt, 180).result for receipt in receipts)
+            assert first.facts == retry.facts
+            assert add(publisher, str(number // 2)).repeated
+            if number % 3:
+                kept.append(memory["content"])
+            else:
+                erase(publisher, first)
         if stop.wait(0.05):
             return
 
@@ -131,12 +132,13 @@ def test_guarantee_3_a_rolling_upgrade_stores_retries_once_and_keeps_a_followers
         names = {"tenant": "local", "actor": "agent/shop", "topic_prefix": cluster.prefix}
         publisher = stack.enter_context(Publisher(cluster.servers, inbox=True, **names))
         copy = stack.enter_context(closing(sqlite3.connect(tmp_path / "copy.db")))
-        kept, stop = [], threading.Event()
-        writer = stack.enter_context(ThreadPoolExecutor()).submit(write_and_retry, publisher, kept, stop)
+        kept, stop, writing = [], threading.Event(), threading.Lock()
+        writer = stack.enter_context(ThreadPoolExecutor()).submit(write_and_retry, publisher, kept, stop, writing)
         stack.callback(stop.set)
 
         def follow_feed():
-            with httpx2.Client(base_url=str(gateway.http.base_url), timeout=60, trust_env=False) as http:
+            # Pause the writer, because `catch_up` returns only after an empty page.
+            with writing, httpx2.Client(base_url=str(gateway.http.base_url), timeout=60, trust_env=False) as http:
                 catch_up(http, copy)
             return sorted(text for (text,) in copy.execute("SELECT text FROM memories"))
 
