@@ -24,10 +24,9 @@ _PROGRAM_NOTES = """
 
 ### On a shared folder
 
-Learning settings and `MNEMOLOG_USAGE` only apply to the program that sets them. **A program's reads are not logged
-unless it sets `usage`**, and it cannot learn unless it configures a language model. If `mnemolog serve` is running on
-the folder, the server's settings act as defaults. API keys are never stored, and `MNEMOLOG_EXTRACT_KEY` is only sent to
-`MNEMOLOG_EXTRACT_URL`, never to another `extract_url`.
+Learning settings and `MNEMOLOG_USAGE` [apply per program](../operate/folder.md#give-a-program-its-own-language-model).
+If `mnemolog serve` is running on the folder, the server's settings act as defaults. API keys are never stored, and
+`MNEMOLOG_EXTRACT_KEY` is only sent to `MNEMOLOG_EXTRACT_URL`, never to another `extract_url`.
 
 With `learn_after`, a program learns from the conversations it writes. Any messages left at exit are processed by
 `learn()`, or by the next program or server with `learn_after` and the same `extract_url`.
@@ -75,7 +74,7 @@ begin with `MNEMOLOG_KAFKA_`.
 With OAuth2, `OAUTH_SCOPE` and `OAUTH_EXTENSIONS` are optional. IAM uses the default AWS credential chain. `Publisher`
 ignores these settings, so pass it kafka-python options such as `sasl_oauth_token_provider`.
 
-Redis supports ACL users, and Qdrant supports API keys. TLS certificates and host names are always verified.
+TLS certificates and host names are always verified.
 
 ### The token key
 
@@ -86,9 +85,7 @@ it.
 
 ### How long commands are kept
 
-Audits cannot replay commands that `MNEMOLOG_COMMAND_HOURS` has deleted. Kafka only removes the data from disk once the
-segment is closed, which takes until `retention.ms` on an idle partition.
-
+`MNEMOLOG_COMMAND_HOURS` [deletes processed commands early](../kafka/erasure.md#erase-sooner).
 With this setting, `topics check` also accepts a `retention.ms` as short as an hour. Commands are then lost if the
 sequencers are down for longer.
 

@@ -74,10 +74,11 @@ async def list_over_http(url, headers):
         return await list_over_mcp(streamable_http_client(url, http_client=http))
 
 
-@pytest.mark.parametrize("block", [0, 2], ids=["erasing", "retiring"])
-def test_mcp_client_starts_the_configured_program(tmp_path, block):
-    configuration = fill_in(read_programs("connect/mcp.md", "json")[block], {"/home/ann": str(tmp_path)})
+@pytest.mark.parametrize("options", [[], ["--retire"]], ids=["erasing", "retiring"])
+def test_mcp_client_starts_the_configured_program(tmp_path, options):
+    configuration = fill_in(read_programs("connect/mcp.md", "json")[0], {"/home/ann": str(tmp_path)})
     program = StdioServerParameters(**json.loads(configuration)["mcpServers"]["memory"], env=dict(os.environ))
+    program.args += options
     with Memory("./memory") as memory:
         memory.add("The default person rows.", user="local")
     assert asyncio.run(list_over_mcp(stdio_client(program))) == ["The default person rows."]

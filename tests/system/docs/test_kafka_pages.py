@@ -420,7 +420,7 @@ def test_examples_on_the_erasure_page_work(terminal, tmp_path, monkeypatch):
         erasure, _done = terminal.run(page.take("memory.forget")).split()
         monkeypatch.setenv("ID", erasure)
         terminal.run(page.take("/audit/erasures"))
-        terminal.run(page.take("retention status"))
+        assert "erased values" in terminal.type("mnemolog retention status --log")
         check_settings(page.take("COMMAND_HOURS"))
 
         for name in ("dump.rdb", "temp-812.rdb"):
@@ -470,9 +470,8 @@ def test_restore_does_not_bring_back_data_erased_after_the_backup(site, terminal
 
 def test_log_can_be_moved_to_a_different_partition_count(terminal):
     with Page("kafka/scaling.md", end="## Views on disk") as page:
-        status = page.take("projections status")
-        until(lambda: status.is_shown(terminal.type(status.code)), pause=0.5)
-        terminal.run(page.take("store_used_ratio"))
+        status = "mnemolog projections status"
+        until(lambda: terminal.type(status).count(", 0 behind") == 2, pause=0.5)
         check_settings(page.take("FULL_PERCENT"))
 
         # The deployment is only idle here. system/kafka/test_growing.py covers the full procedure with all processes.
@@ -482,7 +481,7 @@ def test_log_can_be_moved_to_a_different_partition_count(terminal):
         terminal.run(page.take("export MNEMOLOG_TOPIC_PREFIX", new))
         terminal.start(page.take("worker projector").code)
         caught_up = "…partition 0: projected up to …, 0 behind\n"
-        until(lambda: matches(caught_up, terminal.attempt(status.code)[1]), pause=1, timeout=240)
+        until(lambda: matches(caught_up, terminal.attempt(status)[1]), pause=1, timeout=240)
         terminal.run(page.take("audit verify"))
 
 
@@ -534,7 +533,7 @@ def test_documented_monitoring_standby_and_upgrade_steps_work(site, terminal, tm
         page.take("--events")  # publishing/test_repair.py runs this.
 
         terminal.run(page.take("/health/ready", {"9090": str(site.worker_port)}))
-        for command in ("projections status", "outcomes tail", "projections rebuild"):
+        for command in ("outcomes tail", "projections rebuild"):
             terminal.run(page.take(command))
         check_settings(page.take("kafka-1"))
 
