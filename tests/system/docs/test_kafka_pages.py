@@ -420,7 +420,11 @@ def test_examples_on_the_erasure_page_work(terminal, tmp_path, monkeypatch):
         erasure, _done = terminal.run(page.take("memory.forget")).split()
         monkeypatch.setenv("ID", erasure)
         terminal.run(page.take("/audit/erasures"))
-        assert "erased values" in terminal.type("mnemolog retention status --log")
+        summary = (
+            "…\nfacts: … erased values that Kafka's cleaner has not removed yet, …\n"
+            "commands: … commands that may contain erased data until …\n"
+        )
+        assert matches(summary, terminal.type("mnemolog retention status --log"))
         check_settings(page.take("COMMAND_HOURS"))
 
         for name in ("dump.rdb", "temp-812.rdb"):
@@ -468,10 +472,12 @@ def test_restore_does_not_bring_back_data_erased_after_the_backup(site, terminal
         assert "is live" in terminal.run(page.take("rebuild --accept"))
 
 
-def test_log_can_be_moved_to_a_different_partition_count(terminal):
+def test_log_can_be_moved_to_a_different_partition_count(site, terminal):
     with Page("kafka/scaling.md", end="## Views on disk") as page:
         status = "mnemolog projections status"
-        until(lambda: terminal.type(status).count(", 0 behind") == 2, pause=0.5)
+        live = "version … is live\npartition 0: projected up to … of …, 0 behind\n…\n"
+        until(lambda: matches(live, terminal.type(status)), pause=0.5)
+        assert '\nmnemolog_store_used_ratio{resource="memory"} ' in fetch(httpx.URL(site.url).port, "/metrics")
         check_settings(page.take("FULL_PERCENT"))
 
         # The deployment is only idle here. system/kafka/test_growing.py covers the full procedure with all processes.
