@@ -24,7 +24,7 @@ from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.records import CommandRecord, FactRecord
+from mnemolog.domain.values.records import CommandRecord, FactRecord, is_erasure
 from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream, tenant_of
 from mnemolog.domain.values.times import from_text
@@ -148,7 +148,7 @@ class HidingReader:
 
     def _learn_record(self, record: FactRecord) -> None:
         kind = record.headers.get("ce_type", "")
-        if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMING_TYPES):
+        if record.value is None or not (kind == MemoryDeleted.TYPE or is_erasure(kind) or kind in _NAMING_TYPES):
             return
 
         headers = record.headers
@@ -184,7 +184,7 @@ class VisibilityFilter:
     def __call__(self, record: FactRecord) -> bool:
         """Return whether readers may still see a fact."""
         kind = record.headers.get("ce_type", "")
-        if not self._hiding.any or (".erased." in kind and kind not in _NAMING_TYPES):
+        if not self._hiding.any or (is_erasure(kind) and kind not in _NAMING_TYPES):
             return True
         if kind in _NAMING_TYPES:
             return False

@@ -17,7 +17,7 @@ from mnemolog.audit.past.state_at import Moment, name_stream
 from mnemolog.audit.past.user_facts import erases_owner
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import AuditQuestion, OnProgress
-from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.records import FactRecord, is_erasure
 from mnemolog.domain.values.schema import nonempty
 from mnemolog.domain.values.streams import kind_of
 
@@ -72,7 +72,7 @@ class NameScan:
             self._selected_streams.add(name)
         elif kind not in self._wanted_names:
             return False
-        elif ".erased." in record.headers["ce_type"]:
+        elif is_erasure(record.headers["ce_type"]):
             # The stream's name was erased along with its owner, so select it in case it had the requested name.
             if not is_covered and erases_owner(decode_fact(record, linked=False)):
                 self._selected_streams.add(name)

@@ -23,7 +23,7 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import AuditQuestion, OnProgress, ignore_progress
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.records import FactRecord, is_erasure
 from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, tenant_of
 from mnemolog.domain.values.times import ALWAYS, from_text
@@ -183,7 +183,7 @@ class _OutlineBuilder:
         item = _Item(stream, int(headers["version"]), int(headers["slot"]), int(headers["ordinal"]), time, location)
         self._outline.hiding.remember_parent(record)
 
-        has_erased = ".erased." in headers["ce_type"] and self._take_erasure(record, item)
+        has_erased = is_erasure(headers["ce_type"]) and self._take_erasure(record, item)
         if not has_erased:
             item.earlier = self._find_earlier(record, item)
             self._learn_owner(record)

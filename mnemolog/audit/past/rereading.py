@@ -20,7 +20,7 @@ from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.records import FactRecord, is_erasure
 from mnemolog.domain.values.streams import kind_of
 
 BATCH_BYTES = 512 << 10
@@ -119,7 +119,7 @@ class Rereader:
             self._next_offsets[partition] = page[-1].offset + 1
             for record in filter(self._is_relevant, page):
                 self._hiding.learn([record])
-                if ".erased." in record.headers["ce_type"]:
+                if is_erasure(record.headers["ce_type"]):
                     self._on_erasure(decode_fact(record, linked=False))
                 else:
                     self._on_new_fact(record)

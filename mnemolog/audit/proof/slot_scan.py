@@ -21,7 +21,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import time_in
-from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, is_erasure
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import SECOND
 
@@ -136,7 +136,7 @@ async def _read_partition(log: Facts, partition: int, footprint: Footprint) -> t
 
             headers = record.headers
             # Only decode erasures, because decoding is slow and the headers are enough for other facts.
-            fact = decode_fact(record, linked=False) if ".erased." in headers["ce_type"] else None
+            fact = decode_fact(record, linked=False) if is_erasure(headers["ce_type"]) else None
             if fact is not None and isinstance(fact.payload, Erased):
                 erasures.append(fact)
             else:

@@ -25,14 +25,13 @@ from operator import itemgetter
 from mnemolog.audit.log_reader import Differences, Facts, read_until_explained
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.catalogue import FACTS
-from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.integrity.merkle import Tree
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.fact import SEALED
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position
+from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position, is_erasure
 from mnemolog.domain.values.streams import fact_key
 
 _get_sealed_headers = itemgetter(*SEALED)
@@ -41,7 +40,6 @@ _CONSTANTS = ("mnemolog", "1.0", "application/json")
 """The values of "ce_source", "ce_specversion" and "content-type" in every fact."""
 _HEADER_COUNT = len(SEALED) + 6
 """The sealed headers plus six transport headers. The only other header allowed is "traceparent"."""
-_ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 
 @dataclass(slots=True)
@@ -223,7 +221,7 @@ class ChainCheck:
         slot_state = self._slots.get(slot)
         if slot_state is None:
             slot_state = self._slots[slot] = _Slot()
-        if kind in _ERASED:
+        if is_erasure(kind):
             self._add_erased_links(name, slot, ordinal, value)
 
         if ordinal <= slot_state.last:

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
-from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, is_erasure
 from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
 from mnemolog.domain.values.view_ops import Append
 
@@ -68,5 +68,5 @@ def _name_lists(record: FactRecord) -> Iterator[str]:
     yield of_slot(slot)
     if kind not in SINGLETONS:
         yield of_writer(tenant, record.headers["actor"])
-    if kind == "owner" or (kind == "space" and ".erased." in record.headers["ce_type"]):
+    if kind == "owner" or (kind == "space" and is_erasure(record.headers["ce_type"])):
         yield of_parents(tenant, slot)

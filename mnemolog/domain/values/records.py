@@ -111,6 +111,14 @@ class FactRecord:
         return self.headers.get(INBOX_HEADER, "") if self.key == CONTROL_KEY else ""
 
 
+def is_erasure(fact_type: str) -> bool:
+    """Return whether a `ce_type` header names an `Erased` fact, so that a reader need not decode the fact to find out.
+
+    For example, `memory.erased.v1` does. `owner.owner-erased.v1` does not, because that fact only hides data.
+    """
+    return ".erased." in fact_type
+
+
 def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
     """Return whether a record was sent to the fact topic by mistake. All readers skip such records.
 
