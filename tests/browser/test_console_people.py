@@ -132,6 +132,7 @@ def test_erasure_reports_that_it_is_blocked_by_a_hold_on_another_user(tab: Tab, 
     tab.until("document.activeElement.id === 'confirm'")
     tab.write("gus")
     tab.key("Enter")
+    tab.see("Not finished yet: the erasure continues when the legal holds on the remaining data are released.")
     tab.see("Not erased yet")
     tab.see("message in another")
     assert person.delete("/people/bob/hold").is_success

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Any
+from typing import Any, Literal, NamedTuple, assert_never
 
 from mnemolog.domain.aggregates.person import (
     ClosePerson,
@@ -36,6 +36,28 @@ class Status(Enum):
     ON_HOLD = auto()
     """A legal hold protects some of the data. Retry when the holds have changed."""
     CLOSED = auto()
+
+
+class Delay(NamedTuple):
+    """Why an erasure is still open: a `reason` for programs, and a `detail` that clients display to people."""
+
+    reason: Literal["lag", "hold"]
+    detail: str
+
+
+def describe_status(status: Status) -> Delay | None:
+    """Return why an erasure with this status is still open, or None if it is closed."""
+    match status:
+        case Status.WAITING_FOR_VIEWS:
+            return Delay("lag", "the erasure continues when the sequencers and projectors have caught up")
+        case Status.WAITING_FOR_INBOX:
+            return Delay("lag", "the erasure continues when Kafka's inbox has caught up")
+        case Status.ON_HOLD:
+            return Delay("hold", "the erasure continues when the legal holds on the remaining data are released")
+        case Status.CLOSED:
+            return None
+        case _:
+            assert_never(status)
 
 
 @dataclass(frozen=True, slots=True)

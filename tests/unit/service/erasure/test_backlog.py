@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -49,6 +50,7 @@ def test_a_hold_on_other_data_does_not_protect_backlog_records_from_erasure():
     assert server.sap("PUT", "/people/support/hold", json={}).status_code == 200
     erased = server.sap("DELETE", "/people/ann").json()
     assert (erased["done"], erased["held"]) == (False, ["support"])
+    assert (erased["reason"], "inbox" in erased["detail"]) == ("lag", True)
     for waiting in (2, 1):
         town.say(add_memory("waited"))
         inbox.waiting = waiting
@@ -65,6 +67,26 @@ def test_a_hold_on_other_data_does_not_protect_backlog_records_from_erasure():
     inbox.waiting = 0
     resume_and_count()
     assert not asyncio.run(people.views.list_holds_and_erasures())
+
+
+def test_an_erasure_that_waits_for_the_views_does_not_blame_the_inbox(monkeypatch):
+    town, world = Town(), World()
+    people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2)
+    world.clients_by_id = {"planner": [client_row()]}
+    server = Server(world, None, people=people, command_ends=town.command_ends)
+
+    def erase():
+        return server.sap("DELETE", "/people/ann", headers={"idempotency-key": "1"}).json()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(people.backlogs, "wait_for_views", AsyncMock(return_value=False))
+        waiting = erase()
+    assert (waiting["done"], waiting["reason"]) == (False, "lag")
+    assert waiting["detail"] == "the erasure continues when the sequencers and projectors have caught up"
+
+    finished = erase()
+    assert finished["done"]
+    assert finished.keys().isdisjoint({"reason", "detail"})
 
 
 @pytest.mark.parametrize("opener", ["waiting", "newer"])
