@@ -16,7 +16,8 @@ from typing import cast
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow, PageEnd
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.owner_paging import FilteredRows, Source, merge_pages
+from mnemolog.projections.merging import Source, merge_pages
+from mnemolog.projections.owner_paging import FilteredRows
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.messages import UNDATED
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.chat.steps import read_calls
-from mnemolog.projections.owner_paging import gather
+from mnemolog.projections.merging import gather
 
 _Row = Mapping[str, Any]
 

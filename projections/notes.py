@@ -13,7 +13,7 @@ from mnemolog.domain.chat.bookkeeping import HIDDEN_CONVERSATIONS, NOTE_MARKS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values import conditions
-from mnemolog.projections.owner_paging import Source, gather
+from mnemolog.projections.merging import Source, gather
 from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 

@@ -15,16 +15,8 @@ from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import Filter, is_current
 from mnemolog.domain.ports.storage import Match, Row, Store
 from mnemolog.domain.values.ids import partition_of
-from mnemolog.projections.owner_paging import (
-    FilteredRows,
-    Place,
-    Source,
-    find_slots,
-    gather,
-    match_fields,
-    read_visible_rows,
-    select_owned,
-)
+from mnemolog.projections.merging import Place, Source, gather
+from mnemolog.projections.owner_paging import FilteredRows, find_slots, match_fields, read_visible_rows, select_owned
 from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.views import keys
 

@@ -97,6 +97,9 @@ value) pairs.
 COUNT = _make_script("return {at, redis.call('ZCARD', KEYS[2])}")
 """Return the checkpoint and the size of an index. KEYS are the checkpoint and the index."""
 
+MEMBERS = _make_script("return {at, redis.call('ZRANGE', KEYS[2], unpack(ARGV))}")
+"""Return the checkpoint and a range of an index. KEYS are the checkpoint and the index, and ARGV go to ZRANGE."""
+
 NAMES = _make_script("""
 local names, sizes = redis.call('ZRANGE', KEYS[2], ARGV[2], ARGV[3], 'BYLEX', 'LIMIT', 0, ARGV[4]), {}
 for n, name in ipairs(names) do sizes[n] = redis.call('ZCARD', ARGV[1] .. name) end
@@ -132,7 +135,7 @@ checkpoint and the offsets.
 """
 
 PAGE = _make_script(r"""
-local whole, bytes, matches = ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
+local wanted, bytes, matches = tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[4])
 local members = redis.call('ZRANGE', KEYS[2], unpack(ARGV, 6 + 3 * matches))
 local seen, sure, found, lost = 0, 0, {}, 0
 for n, member in ipairs(members) do
@@ -149,21 +152,21 @@ for n, member in ipairs(members) do
     end
   end
   seen = n
-  if fits and exact and not whole then
+  if fits and exact and not wanted then
     sure = sure + 1
   elseif fits then
     found[#found + 1] = member
     found[#found + 1] = row
   end
-  if bytes < 0 then break end
+  if bytes < 0 or wanted and #found >= 2 * wanted then break end
 end
 return {at, #members, seen, seen > 0 and members[seen] or '', sure, found, lost}
 """)
 """Scan part of an index.
 
-KEYS are the checkpoint and the index. ARGV are the prefix of row keys, the mode (`rows` or `count`), the byte limit,
-the number of filters and the index's stem. Each filter's field, operator and JSON text come next, followed by the
-arguments for ZRANGE.
+KEYS are the checkpoint and the index. ARGV are the prefix of row keys, the most rows to return (or `count`), the
+byte limit, the number of filters and the index's stem. Each filter's field, operator and JSON text come next, followed
+by the arguments for ZRANGE.
 
 The reply contains:
 

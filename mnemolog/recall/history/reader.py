@@ -15,8 +15,8 @@ from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.left_steps import find_left_steps
+from mnemolog.projections.merging import gather
 from mnemolog.projections.messages.table import MessageTable
-from mnemolog.projections.owner_paging import gather
 from mnemolog.projections.pending import read_pending
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.views import keys

@@ -19,8 +19,9 @@ from typing import NamedTuple
 
 from mnemolog.domain.aggregates.undo import is_abandonment, name_reversal
 from mnemolog.domain.ports.storage import Row, Scope, Store
+from mnemolog.projections.merging import Place
 from mnemolog.projections.messages.table import MessageTable
-from mnemolog.projections.owner_paging import Place, match_fields
+from mnemolog.projections.owner_paging import match_fields
 from mnemolog.projections.views import keys
 
 _LARGE_UNDO_MESSAGES = 16

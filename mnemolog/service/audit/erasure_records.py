@@ -21,7 +21,7 @@ from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.projections.owner_paging import Source, merge_pages
+from mnemolog.projections.merging import Source, merge_partitions
 from mnemolog.projections.people import HoldOrErasure
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
@@ -64,7 +64,7 @@ class ErasureRecords:
 
         sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
         after = None if before is None else _parse_cursor(tenant, before)
-        page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
+        page = await merge_partitions(self._store, sources, limit=limit + 1, after=after, newest_first=True)
         rows = [row for _, _, row in page[:limit]]
         next_cursor = f"{rows[-1]['time']}.{rows[-1]['id']}" if len(page) > limit else None
         return [*open_erasures, *map(_describe_closed, rows)], next_cursor

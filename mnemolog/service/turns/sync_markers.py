@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from mnemolog.domain.chat.refs import SYNC_MARKERS, SyncMarker, hash_ref, list_expirable_ids, parse_sync_markers
 from mnemolog.domain.ports.queries import Filter, MessageRow
-from mnemolog.projections.owner_paging import gather
+from mnemolog.projections.merging import gather
 from mnemolog.projections.provenance import ROWS_PER_REF
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.context import Context
