@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -318,6 +318,35 @@ def test_a_hanging_usage_log_does_not_block_shutdown(monkeypatch: pytest.MonkeyP
 
     asyncio.run(story())
     assert len(recorder.take()) == 1
+
+
+@pytest.mark.parametrize("recovers", [False, True])
+def test_a_stop_during_a_periodic_flush_ends_it_or_writes_the_rest(monkeypatch, recovers):
+    monkeypatch.setattr(module, "_SHUTDOWN_TIMEOUT_SECONDS", 30 if recovers else 0.01)
+    recorder = Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))
+    writing, available = asyncio.Event(), asyncio.Event()
+
+    class Waiting(MemoryUsage):
+        async def write(self, records):
+            writing.set()
+            await available.wait()
+            await super().write(records)
+
+    async def story():
+        usage = Waiting()
+        flusher = UsageFlusher(recorder, lambda: nullcontext(usage), pause=0.001)
+        recorder.record_read("acme", "client/a", "read", ANN, 1)
+        running = asyncio.create_task(flusher.run())
+        await writing.wait()
+        recorder.record_read("acme", "client/a", "list", ANN, 1)
+        await flusher.stop()
+        if recovers:
+            available.set()
+        async with asyncio.timeout(10):
+            await running
+        return await usage.count(UsageFilter())
+
+    assert asyncio.run(story()) == (2 if recovers else 0)
 
 
 def test_a_failed_flush_is_retried_and_the_rest_is_written_at_shutdown() -> None:
