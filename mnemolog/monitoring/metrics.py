@@ -41,6 +41,9 @@ class Metrics:
         ProcessCollector(registry=registry)
         info = Gauge("mnemolog_info", "Always 1, labelled with the running version.", ["version"], registry=registry)
         info.labels(read_version()).set(1)
+        self.roles = Gauge(
+            "mnemolog_role", "Always 1, for each role that this process runs on Kafka.", ["role"], registry=registry
+        )
 
         # ---- deciding
         self.commands = Counter(
