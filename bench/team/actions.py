@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from bench.team.data import HEAVY_USER, LONG_CONVERSATION, LONG_SESSION
@@ -35,12 +36,12 @@ def wait_for_events(title: str, expected: int) -> Action:
     return Action(run, f"wait for {expected} events {title}")
 
 
-def read_all_events(title: str, expected: int, *, token: str = "") -> Action:
+def read_all_events(title: str, expected: int, *, token: str = "", where: dict[str, Any] | None = None) -> Action:
     """Return a step that reads all pages of a tenant's events, and checks their number."""
 
     def run(deployment: Deployment, context: Context) -> None:
         headers = {"Authorization": f"Bearer {token or context.token}"}
-        query: dict[str, Any] = {"limit": 1_000}
+        query: dict[str, Any] = {"limit": 1_000} | ({"where": json.dumps(where)} if where else {})
         count = 0
         while True:
             page = deployment.http.get("/events", params=query, headers=headers).raise_for_status().json()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,6 +10,7 @@ from bench.team.actions import look_up_ids, read_all_events
 from bench.team.data import AGENTS, HEAVY_USER, LONG_CONVERSATION, LONG_SESSION, QUERY, count_events
 from bench.team.deployment import Deployment
 from bench.team.steps import OWNER, SAP_OWNER, Action, Context, Request, Step, format_now
+from mnemolog.domain.values.conditions import MOST_CONDITIONS
 
 _PAGE = {"limit": 1_000}
 _USER = {"user": HEAVY_USER}
@@ -39,16 +41,31 @@ def call_native_routes(context: Context) -> Iterator[Step]:
     yield Request("GET /people/{user}", ids=_USER)
     yield Request("GET /people/{user}/erasure", ids=_USER)
 
-    yield Request("GET /sessions", {**_USER, **_PAGE})
-    yield Request("GET /events", _PAGE)
-    yield Request("GET /events", {**_PAGE, "type": "absent"})
-    yield Request("GET /events", {**_USER, **_PAGE, "order": "newest"})
-    yield Request("GET /events", {**_USER, "session": LONG_SESSION, "last": 1_000})
-    yield read_all_events("of the tenant", 3 * count_events(context.scale)[0])
-
+    yield from _query_events(context)
     yield from _read_memories(context)
     yield from _continue_conversation(context)
     yield from _preview_deletions(context)
+
+
+def _query_events(context: Context) -> Iterator[Step]:
+    in_session = {**_USER, "session": LONG_SESSION}
+    yield Request("GET /sessions", {**_USER, **_PAGE})
+    yield Request("GET /sessions", _PAGE, label="of all users")
+    yield Request("GET /sessions", {**_PAGE, "where": '{"metadata.status": "failed"}'}, label="where nothing matches")
+    yield Request("GET /events", _PAGE)
+    yield Request("GET /events", {**_PAGE, "type": "absent"})
+    yield Request("GET /events", {**_USER, **_PAGE, "order": "newest"})
+    yield Request("GET /events", {**in_session, "last": 1_000})
+
+    earlier = {"until": context.first_third_loaded, "order": "newest", "agent": AGENTS[0]}
+    yield Request("GET /events", {**in_session, **_PAGE, **earlier}, label="earlier in a session")
+    widest = {"$or": [{"body": {"$icontains": f"absent {number}"}} for number in range(MOST_CONDITIONS)]}
+    yield Request("GET /events", {**_PAGE, "where": json.dumps(widest)}, label="where with the most comparisons")
+
+    total = 3 * count_events(context.scale)[0]
+    yield read_all_events("of the tenant", total)
+    yield read_all_events("where all match", total, where={"body.status": "ok"})
+    yield read_all_events("where no text matches", 0, where={"body": {"$icontains": "absent"}})
 
 
 def _read_memories(context: Context) -> Iterator[Step]:
