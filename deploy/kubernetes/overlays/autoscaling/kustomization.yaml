@@ -1,8 +1,6 @@
-# Scales projectors, sequencers and routers by the lag of their consumer groups. It needs KEDA (https://keda.sh).
+# The base with autoscaling, for overlays that list this folder instead of ../../base.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mnemolog
-resources: [../../base, scalers.yaml]
-patches:  # remove the replica counts, because KEDA manages them
-  - target: {name: projector|sequencer|router, kind: Deployment|StatefulSet}
-    patch: '[{"op": "remove", "path": "/spec/replicas"}]'
+resources: [../../base]
+components: [../../components/autoscaling]

@@ -9,9 +9,12 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mnemolog
 resources: [../../base]
+components:  # optional; see deploy/README.md
+  # - ../../components/backups
+  # - ../../components/autoscaling
 images:
   - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.11.0-light}
-replicas:
+replicas:  # rollout.sh ignores the count of a role that has an autoscaler
   - {name: gateway, count: 3}
   - {name: sequencer, count: 3}
 configMapGenerator:
@@ -58,3 +61,22 @@ patches:  # for managed services; remove any that you do not need
             - {protocol: TCP, port: 10000}  # Azure Managed Redis
             - {protocol: TCP, port: 8500, endPort: 8599}  # Azure's cluster nodes
             - {protocol: TCP, port: 443}  # Kafka login tokens (AWS STS for MSK IAM, or OAuth2)
+  # The remaining patches only apply with autoscaling. They give KEDA the same access to Kafka as the settings above.
+  - target: {kind: TriggerAuthentication, name: mnemolog-kafka}
+    patch: |
+      - op: replace
+        path: /spec
+        value:
+          env:
+            - {parameter: username, name: MNEMOLOG_KAFKA_USER}
+          secretTargetRef:
+            - {parameter: password, name: secrets, key: kafka-password}
+            - {parameter: ca, name: secrets, key: ca.pem}
+  - target: {kind: ScaledObject}
+    patch: |
+      - {op: add, path: /spec/triggers/0/metadata/tls, value: enable}
+      - {op: add, path: /spec/triggers/0/metadata/sasl, value: scram_sha512}
+  - target: {kind: ScaledObject, name: projector|sequencer}
+    patch: |
+      - {op: add, path: /spec/triggers/1/metadata/tls, value: enable}
+      - {op: add, path: /spec/triggers/1/metadata/sasl, value: scram_sha512}

@@ -1,5 +1,11 @@
-# There is no benefit in having more replicas than partitions. If Kafka requires authentication, add an
-# authenticationRef to each trigger.
+# There is no benefit in having more replicas than partitions. If you set MNEMOLOG_TOPIC_PREFIX, add the prefix to each
+# topic and consumer group. The example overlay shows how to fill in the credentials for Kafka.
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: mnemolog-kafka
+spec: {}
+---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -10,14 +16,16 @@ spec:
   maxReplicaCount: 16
   triggers:
     - type: kafka
+      authenticationRef: {name: mnemolog-kafka}
       metadata:
-        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        bootstrapServersFromEnv: MNEMOLOG_KAFKA
         consumerGroup: mnemolog.projector.v12
         topic: memory.facts
         lagThreshold: "2000"
     - type: kafka # Routers wait for this role, so its backlog can also build up in the inbox.
+      authenticationRef: {name: mnemolog-kafka}
       metadata:
-        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        bootstrapServersFromEnv: MNEMOLOG_KAFKA
         consumerGroup: mnemolog.router
         topic: memory.inbox
         lagThreshold: "2000"
@@ -32,14 +40,16 @@ spec:
   maxReplicaCount: 16
   triggers:
     - type: kafka
+      authenticationRef: {name: mnemolog-kafka}
       metadata:
-        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        bootstrapServersFromEnv: MNEMOLOG_KAFKA
         consumerGroup: mnemolog.sequencer
         topic: memory.commands
         lagThreshold: "1000"
     - type: kafka # Routers wait for this role, so its backlog can also build up in the inbox.
+      authenticationRef: {name: mnemolog-kafka}
       metadata:
-        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        bootstrapServersFromEnv: MNEMOLOG_KAFKA
         consumerGroup: mnemolog.router
         topic: memory.inbox
         lagThreshold: "2000"
@@ -54,8 +64,9 @@ spec:
   maxReplicaCount: 16
   triggers:
     - type: kafka
+      authenticationRef: {name: mnemolog-kafka}
       metadata:
-        bootstrapServers: kafka-bootstrap.kafka.svc:9092
+        bootstrapServersFromEnv: MNEMOLOG_KAFKA
         consumerGroup: mnemolog.router
         topic: memory.inbox
         lagThreshold: "2000"
