@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import os
+import stat
 import sys
 import threading
 import time
+from contextlib import suppress
 from types import TracebackType
-from typing import Self
+from typing import IO, Any, Self
 
 _REPORT_SECONDS = 5.0
+
+
+def is_pipe(stream: IO[Any] | None) -> bool:
+    """Return whether a stream leads to another program, which may be showing a prompt on the same terminal."""
+    with suppress(OSError, ValueError, AttributeError):  # A program may have closed or replaced the stream.
+        mode = os.fstat(stream.fileno()).st_mode if stream else 0
+        return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)  # Some shells connect a pipeline with sockets.
+    return False
 
 
 class ProgressBar:
@@ -26,8 +37,9 @@ class ProgressBar:
 
         self._terminal_only = terminal_only
         self._console = Console(stderr=True)
+        self._may_redraw = self._console.is_terminal and not is_pipe(sys.stdout)
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
-        self._progress = Progress(*columns, console=self._console, transient=True)
+        self._progress = Progress(*columns, TextColumn("{task.fields[note]}"), console=self._console, transient=True)
         self._tasks: dict[str, TaskID] = {}
         self._lock = threading.Lock()
         self._has_ended = False
@@ -45,24 +57,24 @@ class ProgressBar:
             if self._tasks:
                 self._progress.stop()
 
-    def update(self, step: str, done: int, total: int) -> None:
-        """Update a step's progress. A `total` of 0 means that the total is unknown."""
-        if self._console.is_terminal:
-            self._draw(step, done, total)
+    def update(self, step: str, done: int, total: int, *, note: str = "") -> None:
+        """Update a step's progress. A `total` of 0 means that the total is unknown. `note` follows the numbers."""
+        if self._may_redraw:
+            self._draw(step, done, total, note)
         elif not self._terminal_only:
-            self._print_if_due(step, done, total)
+            self._print_if_due(step, done, total, note)
 
-    def _draw(self, step: str, done: int, total: int) -> None:
+    def _draw(self, step: str, done: int, total: int, note: str) -> None:
         with self._lock:
             if self._has_ended:
                 return
             if step not in self._tasks:
-                self._tasks[step] = self._progress.add_task(step)
+                self._tasks[step] = self._progress.add_task(step, note=note)
                 # Don't start until the first step, because an empty display would hide the CLI's own status line.
                 self._progress.start()
-            self._progress.update(self._tasks[step], completed=done, total=total or None)
+            self._progress.update(self._tasks[step], completed=done, total=total or None, note=note)
 
-    def _print_if_due(self, step: str, done: int, total: int) -> None:
+    def _print_if_due(self, step: str, done: int, total: int, note: str) -> None:
         now = time.monotonic()
         if now < self._silent_until:
             return
@@ -71,4 +83,4 @@ class ProgressBar:
         if is_due or done == total:
             self._printed_at[step] = now
             amount = f"{done:,} of {total:,}" if total else f"{done:,}"
-            sys.stderr.write(f"{step}: {amount}\n")
+            sys.stderr.write(f"{step}: {amount} ({note})\n" if note else f"{step}: {amount}\n")

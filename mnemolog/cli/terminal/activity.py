@@ -3,6 +3,9 @@
 We wrap the standard streams to detect output, so commands don't have to report their own progress. After a short
 silence, a thread shows a status line on stderr, and erases it before the next output. Progress bars redraw constantly,
 so the two never appear together.
+
+Other programs in a pipeline share the terminal, and may ask for a password there, as `ssh` does. So the line is never
+shown if the output is piped. If the input is piped, the line is only shown once some input has arrived.
 """
 
 from __future__ import annotations
@@ -10,13 +13,14 @@ from __future__ import annotations
 import io
 import os
 import re
-import stat
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, TextIO
+
+from mnemolog.process.progress_bar import is_pipe
 
 _SILENT_SECONDS = 1.5
 _TICK_SECONDS = 0.25
@@ -27,16 +31,16 @@ _TAIL_BYTES = 1_024
 @contextmanager
 def show_activity() -> Iterator[None]:
     """Show a status line whenever the block is silent for a moment. Does nothing unless stderr is a terminal."""
-    if not _is_terminal(sys.stderr) or os.environ.get("TERM") == "dumb":
+    if not _is_terminal(sys.stderr) or is_pipe(sys.stdout) or os.environ.get("TERM") == "dumb":
         yield
         return
 
     status = _StatusLine(sys.stderr)
+    status.awaits_input = isinstance(sys.stdin, io.TextIOWrapper) and is_pipe(sys.stdin)
     with ExitStack() as stack:
         for name in ("stdin", "stdout", "stderr"):
             stream = getattr(sys, name)
-            # Also watch piped stdout, because the next program in the pipeline may print to the same terminal.
-            if _is_terminal(stream) or (name == "stdout" and _is_pipe(stream)):
+            if _is_terminal(stream) or (name == "stdin" and status.awaits_input):
                 setattr(sys, name, _watch(stream, status))
                 stack.callback(setattr, sys, name, stream)
         stack.callback(status.stop)
@@ -54,6 +58,8 @@ class _StatusLine:
         self._shown_width = 0
         self.is_line_open = False
         """Whether the command's last output has left the cursor in the middle of a line."""
+        self.awaits_input = False
+        """Whether the input is a pipe that has not been read yet."""
 
     def run(self) -> None:
         """Redraw the line whenever the command is silent, until `stop` is called."""
@@ -61,7 +67,8 @@ class _StatusLine:
             with self._lock:
                 now = time.monotonic()
                 is_silent = now - self._silent_since >= _SILENT_SECONDS and not self._pending_calls
-                if is_silent and not self.is_line_open and not self._stopped.is_set() and self._is_in_foreground():
+                may_draw = not (self.is_line_open or self.awaits_input or self._stopped.is_set())
+                if is_silent and may_draw and self._is_in_foreground():
                     text = f"mnemolog: working ({now - self._started:.0f} s)"
                     self._shown_width = len(text)
                     self._print(f"\r{text}")
@@ -123,20 +130,26 @@ class _WatchedBytes(io.BufferedIOBase):
         return bool(self._stream.writable())
 
     def read(self, size: int | None = -1) -> bytes:
-        with self._status.hide():
-            return bytes(self._stream.read(size))
+        return self._read_with(self._stream.read, size)
 
     def read1(self, size: int = -1) -> bytes:
+        return self._read_with(self._stream.read1, size)
+
+    def readline(self, size: int | None = -1) -> bytes:
+        # The inherited method would read one byte at a time.
+        return self._read_with(self._stream.readline, size)
+
+    def _read_with(self, read: Callable[[int | None], bytes], size: int | None) -> bytes:
         with self._status.hide():
-            return bytes(self._stream.read1(size))
+            self._status.awaits_input = False
+            return read(size)
 
     def write(self, data: Any) -> int:
         with self._status.hide():
             count = int(self._stream.write(data))
-            if self._is_terminal:
-                self._stream.flush()
-                if visible := _CONTROL_SEQUENCE.sub(b"", bytes(data[-_TAIL_BYTES:])):
-                    self._status.is_line_open = not visible.endswith((b"\n", b"\r"))
+            self._stream.flush()
+            if visible := _CONTROL_SEQUENCE.sub(b"", bytes(data[-_TAIL_BYTES:])):
+                self._status.is_line_open = not visible.endswith((b"\n", b"\r"))
             return count
 
     def flush(self) -> None:
@@ -155,10 +168,4 @@ def _is_terminal(stream: object) -> bool:
     """Return whether a stream is a real terminal. A program that calls `main` may have replaced the stream."""
     with suppress(OSError, ValueError):
         return isinstance(stream, io.TextIOWrapper) and os.isatty(stream.fileno())
-    return False
-
-
-def _is_pipe(stream: object) -> bool:
-    with suppress(OSError, ValueError):
-        return isinstance(stream, io.TextIOWrapper) and stat.S_ISFIFO(os.fstat(stream.fileno()).st_mode)
     return False

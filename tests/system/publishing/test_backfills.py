@@ -1,6 +1,9 @@
 """A backfill waits in the inbox, so that live writes do not queue behind it."""
 
 import asyncio
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 from itertools import islice
 
@@ -11,11 +14,12 @@ from kafka.admin import NewPartitions
 from mnemolog import Memory, MemoryEvent, Publisher, SessionEvent
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.topics import COMMANDS, INBOX
+from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
 from tests.support.publishing import inbox_event
 from tests.support.system.gateways import Workers
 from tests.support.system.stack import Stack
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 pytestmark = pytest.mark.system
 BODY = {"output": "A search result. " * 200}
@@ -108,3 +112,54 @@ def test_all_outcomes_arrive_after_a_backfill_on_several_partitions(kafka, redis
         publisher.flush()
         witness.outcomes([witness.publish(MemoryEvent(user=f"user-{n}", text="Last.")) for n in range(20)], 240)
         assert all(isinstance(publisher.outcome(receipt, 30).result, Accepted) for receipt in receipts)
+
+
+def test_routers_share_the_inbox_by_its_real_number_of_partitions(kafka):
+    cluster = kafka.topics(1)
+
+    async def run_two_routers():
+        members = [Assignment(cluster, INBOX, "router", lambda _: asyncio.Event().wait()) for _ in range(2)]
+        async with asyncio.TaskGroup() as tasks:
+            try:
+                for member in members:
+                    tasks.create_task(member.run())
+                await until_async(lambda: all(member.joined for member in members))
+
+                with closing(KafkaAdminClient(bootstrap_servers=cluster.servers)) as admin:
+                    admin.create_partitions({cluster.topic(INBOX): NewPartitions(5)})
+                await until_async(lambda: sorted(member.find_fraction() for member in members) == [0.4, 0.6])
+            finally:
+                for member in members:
+                    await member.stop()
+
+    asyncio.run(run_two_routers())
+
+
+def test_two_routers_and_a_file_store_every_event_while_live_writes_succeed(kafka, redis, tmp_path):
+    cluster = kafka.topics(4)
+    lines = (
+        {"type": "events.add.v1", "data": {"user": f"user-{n % 20}", "session": "file", "type": "line", "body": BODY}}
+        for n in range(1_000)
+    )
+    (tmp_path / "in.jsonl").write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+
+    with (
+        Stack(cluster, redis.url, tmp_path, write_wait=60) as stack,
+        connect(cluster, inbox=True) as publisher,
+        ThreadPoolExecutor() as background,
+    ):
+        workers = [stack.start("worker", role) for role in ("sequencer", "projector", "router", "router")]
+        gateway = stack.start("serve", "--no-auth")
+        for process in (*workers, gateway):
+            process.wait_ready()
+        until(lambda: all(re.search(r"works on partitions \[\d, \d\]", one.log.read_text()) for one in workers[2:]))
+
+        file = background.submit(stack.run, "publish", tmp_path / "in.jsonl", "--tenant", "local", "--json")
+        inbox = background.submit(lambda: publisher.outcomes(publish_backfill(publisher, 200), 240))
+        while wait([file, inbox], timeout=0.5).not_done:
+            gateway.http.post("/memories", json={"user": "bob", "text": "Likes tea."}).raise_for_status()
+
+        assert json.loads(file.result())["accepted"] == 1_000
+        assert all(isinstance(outcome.result, Accepted) for outcome in inbox.result())
+        with Memory(str(gateway.http.base_url)) as memory:
+            until(lambda: len(list(memory.events(user="user-7"))) == 50 + 250, pause=0.5)

@@ -2,7 +2,9 @@
 
 import os
 import select
+import socket
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, redirect_stdout
 from types import SimpleNamespace
@@ -128,13 +130,41 @@ def test_the_status_line_appears_before_and_after_a_progress_bar(terminal):
         screen.wait_for(WORKING, screen.read().count(WORKING) + 2)
 
 
-def test_piped_output_is_unchanged(terminal):
-    reader, writer = os.pipe()
+@pytest.mark.parametrize("connect", [os.pipe, lambda: [end.detach() for end in socket.socketpair()]])
+def test_the_prompt_of_the_next_program_in_a_pipeline_is_not_overwritten(terminal, connect):
+    reader, writer = connect()
+    threads = set(threading.enumerate())
     with terminal() as screen, os.fdopen(reader, "rb") as received:
+        os.write(sys.stderr.fileno(), b"Password: ")
         with os.fdopen(writer, "w", encoding="utf-8") as pipe, redirect_stdout(pipe), show_activity():
-            screen.wait_for(WORKING)
+            assert set(threading.enumerate()) <= threads  # Only a new thread could draw the line.
+            with ProgressBar(at_once=True) as bar:
+                bar.update("reading", 1, 2)
             sys.stdout.write("café\n")
         assert received.read() == "café\n".encode()
+        until(lambda: screen.read() == "Password: reading: 1 of 2\r\n")
+
+
+def test_the_prompt_of_the_previous_program_in_a_pipeline_is_not_overwritten(terminal, monkeypatch):
+    reader, writer = os.pipe()
+    with terminal() as screen, os.fdopen(reader, encoding="utf-8") as pipe, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdin", pipe)
+        with show_activity():
+            wait_for_ticks(monkeypatch)
+            assert screen.read() == ""
+
+            os.write(writer, b"one\ntwo\n")
+            os.close(writer)
+            assert list(sys.stdin.buffer) == [b"one\n", b"two\n"]
+            screen.wait_for(WORKING)
+
+
+def test_progress_is_shown_while_the_output_goes_to_a_file(terminal, tmp_path):
+    with terminal() as screen, (tmp_path / "out").open("w") as file, redirect_stdout(file), show_activity():
+        screen.wait_for(WORKING)
+        with ProgressBar() as bar:
+            bar.update("reading", 1, 2, note="slowly")
+            screen.wait_for("slowly")
 
 
 def test_output_streams_are_unchanged_without_a_terminal():
