@@ -5,11 +5,17 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
+import shlex
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
+from mnemolog.domain.values.errors import FolderInUse, Unavailable
+from mnemolog.folder.command_queue import CommandQueue
+from mnemolog.folder.sharing.command_guest import CommandGuest
 from tests.support.command_line import Run, begin, bring, facts, made
 
 pytestmark = pytest.mark.unit
@@ -144,3 +150,29 @@ def test_a_secret_can_be_written_to_a_private_file(kind: str, run: Run, data: Pa
     assert len(json.loads(run(kind, "list", "--json").out)) == 1
     assert run(kind, "create", "--tenant", "a/b", "--out", str(tmp_path / "other")).code == 2
     assert not (tmp_path / "other").exists()
+
+
+@pytest.mark.parametrize("kind", ["tokens", "clients"])
+def test_after_a_timeout_the_message_gives_the_command_that_revokes_the_credential(kind, run, monkeypatch):
+    submit = CommandQueue.submit
+
+    async def lose_outcome(*arguments):
+        await submit(*arguments)
+        raise Unavailable
+
+    with monkeypatch.context() as patch:
+        patch.setattr(CommandQueue, "submit", lose_outcome)
+        said = run(kind, "create", "--tenant", "acme corp")
+    assert (said.code, said.out) == (1, "")
+    assert "may exist" in said.err
+    assert "Idempotency-Key" not in said.err
+
+    assert run(*shlex.split(re.search(r"`mnemolog (\w+ revoke .*?)`", said.err)[1])).code == 0
+    assert json.loads(run(kind, "list", "--json").out) == []
+
+
+def test_a_token_may_also_exist_if_the_holder_of_the_folder_stops_answering(run, monkeypatch):
+    monkeypatch.setattr(CommandGuest, "call", AsyncMock(side_effect=FolderInUse("it has not answered for 15 s")))
+    said = run("tokens", "create", "--tenant", "acme")
+    assert said.code == 1
+    assert all(part in said.err for part in ("has not answered", "token may exist", "mnemolog tokens revoke"))
