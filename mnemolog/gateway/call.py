@@ -84,6 +84,8 @@ class Call:
     gateway: Gateway
     request: Request
     context: Context
+    authenticate_again: Callable[[], Awaitable[object]]
+    """Raises ServiceError if the credential is no longer valid, and Unavailable if it cannot be checked now."""
     headers: dict[str, str] = field(default_factory=dict)
 
     @property

@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 import traceback
+from asyncio import CancelledError
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -61,10 +62,11 @@ def _demote_missing_coordinator(record: logging.LogRecord) -> bool:
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
-    """Filter out kafka-python's message about each retry: the publisher's error contains the reason.
-
-    We filter instead of changing the log level, because the publisher reads the reason from these loggers.
-    """
+    """Filter out libraries' messages that repeat what is reported elsewhere."""
+    # At shutdown, uvicorn logs how many requests it cancels, and then a traceback for each of them.
+    if record.name == "uvicorn.error" and record.exc_info and isinstance(record.exc_info[1], CancelledError):
+        return False
+    # kafka-python logs each retry. We can't change its log level, because the publisher's error quotes these messages.
     return not record.name.startswith("kafka.") or record.levelno >= logging.CRITICAL
 
 

@@ -15,8 +15,15 @@ from mnemolog.settings.settings import Settings
 
 @contextmanager
 def serve_folder(folder, **more):
-    """Serve a folder without credentials, with further settings. Yield the URL."""
-    settings = Settings(data=folder, model="hashing", no_auth=True, tenant_rate=0, **more)
+    """Serve a folder with further settings, by default without credentials. Yield the URL."""
+    with serve_with_services(folder, **more) as (url, _):
+        yield url
+
+
+@contextmanager
+def serve_with_services(folder, **more):
+    """Like `serve_folder`, but also yield the use cases. Commands cannot reach this server through the folder."""
+    settings = Settings(data=folder, **{"model": "hashing", "no_auth": True, "tenant_rate": 0, **more})
     with (
         EmbeddedApplication(settings, FolderFiles(folder), Signatory(settings)) as parts,
         socket.create_server(("127.0.0.1", 0)) as listening,
@@ -25,7 +32,7 @@ def serve_folder(folder, **more):
         thread = threading.Thread(target=server.run, args=([listening],))
         thread.start()
         try:
-            yield f"http://127.0.0.1:{listening.getsockname()[1]}"
+            yield f"http://127.0.0.1:{listening.getsockname()[1]}", parts.services
         finally:
             server.should_exit = True
             thread.join()

@@ -7,10 +7,12 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support.waiting import until
@@ -82,3 +84,33 @@ def test_a_request_that_outlasts_the_shutdown_gets_a_retryable_504(tmp_path):
         server.kill()
     assert reply.startswith(b"HTTP/1.1 504")
     assert b"Idempotency-Key" in reply
+
+
+def test_a_download_that_outlasts_the_shutdown_lacks_the_closing_line_and_logs_no_traceback(tmp_path):
+    """HTTP/1.0, which nginx speaks upstream by default, cannot tell the client that a response was cut off."""
+    with Memory(tmp_path / "data", model="hashing") as memory:
+        for _ in range(12):
+            memory.session("run", user="ann").add_many([{"type": "page", "body": {"text": "x" * 100_000}}] * 10)
+
+    @contextmanager
+    def begin_download():
+        with socket.socket() as connection, connection.makefile("rb") as reply:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
+            connection.connect(("127.0.0.1", int(server.url.rpartition(":")[2])))
+            connection.sendall(b"GET /people/ann/export HTTP/1.0\r\nHost: localhost\r\nAccept: text/plain\r\n\r\n")
+            assert b" 200 " in reply.readline()
+            yield reply
+
+    server = ServerProcess(tmp_path / "data", "--no-auth", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
+    try:
+        server.wait_ready()
+        with begin_download() as whole:
+            assert b"\nEnd of the export.\n" in whole.read()[-100:]
+        with begin_download():
+            pass  # The client cancels this download.
+        with begin_download() as cut:
+            assert server.stop() == 0
+            assert b"End of the export." not in cut.read()
+    finally:
+        server.kill()
+    assert ".py:" not in (tmp_path / "server.log").read_text()

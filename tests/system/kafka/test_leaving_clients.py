@@ -1,0 +1,55 @@
+"""A gateway closes a request's connections to Kafka, whenever the client leaves."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from tests.support.system.gateways import Workers
+from tests.support.system.stack import Stack
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.skipif(not Path("/proc/net/tcp").exists(), reason="needs Linux")]
+LIVE = {"accept": "text/event-stream"}
+
+
+def count_connections(pid, servers):
+    """Return how many sockets a process has to the brokers, according to the kernel."""
+    ports = {int(server.rpartition(":")[2]) for server in servers.split(",")}
+    files = set()
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            files.add(os.readlink(descriptor))  # noqa: PTH115 -- The target is not a path.
+
+    rows = [line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
+    return sum(int(row[2].rpartition(":")[2], 16) in ports and f"socket:[{row[9]}]" in files for row in rows)
+
+
+def test_fifty_clients_that_leave_the_live_feed_leave_no_connections_behind(kafka, redis, tmp_path):
+    cluster = kafka.topics(4)
+    with Stack(cluster, redis.url, tmp_path, tenant_rate=0) as stack, Workers(cluster, redis.url):
+        gateway = stack.start("serve", "--no-auth").wait_ready()
+        with Memory(str(gateway.http.base_url)) as memory:
+            memory.add_many([{"text": "Likes tea.", "user": f"user-{number}"} for number in range(24)])
+        assert len(gateway.http.get("/audit/changes?after=start").json()["entries"]) == 24
+
+        def count():
+            return count_connections(gateway.popen.pid, cluster.servers)
+
+        before, peak = count(), 0
+        for number in range(50):
+            with gateway.http.stream("GET", "/audit/changes?after=start", headers=LIVE) as feed:
+                # Leave at a different point each time: before any event, between partitions, and after the last event.
+                events = (line for line in feed.iter_lines() if line.startswith("data:"))
+                for _ in range(number % 25):
+                    next(events)
+                peak = max(peak, count())
+
+        # The gateway keeps one shared reader for each partition, with which it checks all requests' cursors.
+        after = until(count, accept=lambda connections: connections <= before + cluster.partitions + 2)
+        assert peak > after
+        print(f"{before} connections before, {peak} at most, and {after} afterwards")  # noqa: T201 -- shown with -s
+        assert "Traceback" not in gateway.log.read_text()
+        assert "Unclosed" not in gateway.log.read_text()
