@@ -5,6 +5,7 @@ import pytest
 from mnemolog import Memory
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -25,13 +26,18 @@ def shop(browser, tmp_path_factory):
         yield house
 
 
-@pytest.fixture(scope="module")
-def tab(browser, shop):
-    tab = browser.tab(f"{shop.server.url}/console")
+def sign_in(browser, house, role):
+    tab = browser.tab(f"{house.server.url}/console")
     tab.see("Sign in to mnemolog")
-    tab.write(shop.token("auditor"))
+    tab.write(house.token(role))
     tab.key("Enter")
     tab.see("Sign out")
+    return tab
+
+
+@pytest.fixture(scope="module")
+def tab(browser, shop):
+    tab = sign_in(browser, shop, "auditor")
     yield tab
     assert not [url for url in tab.asked() if url.endswith("/x")], "a text was taken for markup"
     tab.ask("Page.close")
@@ -64,3 +70,39 @@ def test_no_console_url_shows_an_error_to_an_auditor(tab, place, title):
     tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
     tab.until("document.querySelector('h1, [role=alert]')")
     assert read_texts(tab, "h1, .away") == [title]
+
+
+def test_a_program_is_told_why_it_cannot_open_a_session(browser, tmp_path):
+    with House(tmp_path) as house, Memory(house.server.url, token=house.token("program")) as memory:
+        event = memory.session("run", user="ida").add("paid")
+        tab = sign_in(browser, house, "program")
+        for place, title in (("person/ida", "1 session"), (f"session/ida/{event.session_id}", "Session")):
+            tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
+            tab.see("Opening a session needs the auditor right.")
+            assert title in tab.text()
+            assert read_texts(tab, ".away") == []
+        tab.ask("Page.close")
+
+
+def test_one_erasure_takes_a_few_rows_and_can_be_unfolded(browser, tmp_path):
+    with House(tmp_path) as house, Memory(house.server.url, token=house.token("program")) as memory:
+        for name in "abcdefgh":
+            memory.session(name, user="bo").add_many([{"type": "step"}] * 30)
+        memory.session("order-7", user="ida").add("order.paid")
+        memory.forget(user="bo")
+        tab = sign_in(browser, house, "auditor")
+        tab.see("order.paid")
+        tab.see("8 sessions")
+        rows = len(read_texts(tab, ".line"))
+        assert rows < 15
+
+        def unfold():  # The page reloads, and closes its pane, for as long as the eraser works.
+            tab.click("records erased (", "[role=row]")
+            tab.eval(
+                "[...document.querySelectorAll('#pane button')].find((one) => /Show all/.test(one.innerText))?.click()"
+            )
+            return "erased (session)" in tab.text()
+
+        until(unfold)
+        assert len(read_texts(tab, ".line")) > rows
+        tab.ask("Page.close")

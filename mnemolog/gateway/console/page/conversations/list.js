@@ -4,7 +4,7 @@ import { request } from "../frame/api.js";
 import { h, renderRow, userText } from "../frame/dom.js";
 import { plural, shorten } from "../frame/format.js";
 import { createMoreButton, renderLater } from "../frame/forms.js";
-import { formatShownTime, hasRight, makeLink, route } from "../frame/frame.js";
+import { explainAuditor, formatShownTime, hasRight, makeLink, route } from "../frame/frame.js";
 import { fetchPerson } from "../people/owner.js";
 import { linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
@@ -20,6 +20,7 @@ export const formatLoadedCount = (count, person) => `${count.toLocaleString("en"
 
 /** Return the rows of the loaded sessions, and a button that loads older ones and then calls `redraw`. */
 export function renderSessions(person, redraw) {
+  if (!hasRight("auditor")) return person.sessions.length ? [h("li.older", explainAuditor("Opening a session"))] : [];
   const rows = selectSessions(person).map(({ id, created, own, owner, name, events }) =>
     renderRow(
       created,
@@ -32,8 +33,7 @@ export function renderSessions(person, redraw) {
     const { sessions, next } = await fetchPerson(person.user, person.next);
     Object.assign(person, { sessions: [...person.sessions, ...sessions], next });
   }
-  const hasOlder = person.next && hasRight("auditor");
-  return hasOlder ? [...rows, h("li.older", createMoreButton("Show older sessions", loadOlder, redraw))] : rows;
+  return person.next ? [...rows, h("li.older", createMoreButton("Show older sessions", loadOlder, redraw))] : rows;
 }
 
 /** Programs know a conversation by its name, so the name stands beside a first line. */

@@ -4,13 +4,17 @@ import { request } from "../frame/api.js";
 import { $, fill, h, userText } from "../frame/dom.js";
 import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
-import { isAuditorOnly, makeLink, route, showPastBanner } from "../frame/frame.js";
+import { explainAuditor, hasRight, isAuditorOnly, makeLink, route, showPastBanner } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { renderMessages } from "./messages.js";
 
 const FACTS_PER_PAGE = 200;
 
 export async function showSession(user, id) {
+  if (!hasRight("auditor")) {
+    fill($("main"), h("div.empty", h("h1", "Session"), explainAuditor("Opening a session")));
+    return;
+  }
   const address = location.hash;
   const log = await loadNewest(id);
   if (location.hash !== address) return;

@@ -7,8 +7,10 @@ import { formatActor, formatTime, plural } from "../frame/format.js";
 import { explainAuditor, hasRight, navigate, route, saveRoute, showPane } from "../frame/frame.js";
 import { createTable } from "../frame/table.js";
 import { KINDS, describeAction, renderFactText, showFact } from "./facts.js";
+import { foldErasures, identifyEntry, renderFoldedText, showFolded } from "./folding.js";
 
 const PAGE = 200,
+  LONGEST_PAGE = 1000,
   TOP = 20,
   DEBOUNCE = 300,
   ENOUGH = 40,
@@ -22,10 +24,12 @@ export async function showLog(kind = "") {
   const at = location.hash,
     query = { what: (KINDS[kind] ?? []).join(","), find: route.q };
   let rows = [],
+    shown = [],
     fresh = [],
     next,
     busy = false,
     paused = false;
+  const unfolded = new Set();
   const count = h("span.sub.small.num", { role: "status" }),
     state = h("span.small.quiet", { role: "status" }),
     none = h("div.empty", { hidden: true }, h("p", "No entries match."), h("p.small", "Erased text cannot be found."));
@@ -88,22 +92,27 @@ export async function showLog(kind = "") {
   const table = createTable(
     "log",
     [h("span", "When"), h("span", "What"), h("span", "User"), h("span", "Text"), h("span.opt", "By")],
-    rows,
+    shown,
     (entry) => [
       h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, when(Date.parse(entry.time))),
       h("span", describeAction(entry)),
       h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
-      h("span", renderFactText(entry)),
+      h("span", entry.folded ? renderFoldedText(entry) : renderFactText(entry)),
       h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
     ],
-    showFact,
+    (entry) => (entry.folded ? showFolded(entry, () => unfold(entry.folded)) : showFact(entry)),
     () => loadOlder(),
   );
 
+  function unfold(entries) {
+    for (const entry of entries) unfolded.add(identifyEntry(entry));
+    showPane(null);
+    show();
+  }
   function show(asked = false) {
     const top = asked || (table.body.scrollTop < TOP && !paused);
-    const added = top ? fresh.length : 0;
-    if (top && added) {
+    const adds = top && fresh.length > 0;
+    if (adds) {
       rows = [...fresh, ...rows];
       fresh = [];
     }
@@ -111,19 +120,23 @@ export async function showLog(kind = "") {
     pill.hidden = !fresh.length;
     count.textContent = `${plural(rows.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
     none.hidden = rows.length > 0 || next !== null;
-    table.set(rows, added);
+    const before = shown.length;
+    shown = foldErasures(rows, unfolded);
+    table.set(shown, adds ? shown.length - before : 0);
   }
   async function loadOlder() {
     if (busy || next === null) return;
     busy = true;
     try {
-      for (let found = 0; found < ENOUGH && next !== null && route.path[0] === "log";) {
-        // a page with few results has searched only a part of the log
-        const page = await request("audit/changes", { query: { ...query, before: next, limit: PAGE } });
+      for (const enough = shown.length + ENOUGH; shown.length < enough && next !== null && route.path[0] === "log";) {
+        // a page with few rows has searched only a part of the log, or was folded
+        const before = next;
+        const limit = rows.length - shown.length > PAGE ? LONGEST_PAGE : PAGE;
+        const page = await request("audit/changes", { query: { ...query, before, limit } });
         if (table.whole !== $("main").querySelector(".many")) return;
+        if (before !== next) continue; // The rows were reloaded meanwhile, so this page does not follow them.
         rows = [...rows, ...page.entries];
         next = page.next;
-        found += page.entries.length;
         show();
       }
     } catch (error) {
@@ -136,7 +149,7 @@ export async function showLog(kind = "") {
   async function reload() {
     try {
       const page = await request("audit/changes", {
-        query: { ...query, limit: Math.min(1000, Math.max(PAGE, rows.length + fresh.length)) },
+        query: { ...query, limit: Math.min(LONGEST_PAGE, Math.max(PAGE, rows.length + fresh.length)) },
       });
       if (table.whole.isConnected) {
         rows = page.entries;
@@ -164,7 +177,7 @@ export async function showLog(kind = "") {
     none,
   );
   show();
-  if (rows.length < ENOUGH) loadOlder();
+  if (shown.length < ENOUGH) loadOlder();
   table.body.addEventListener("scroll", () => {
     if (fresh.length && table.body.scrollTop < TOP) show();
   });
