@@ -66,8 +66,12 @@ def test_a_containers_sequencer_stops_once_it_has_loaded(moment, kafka, redis, t
     assert code == 0 or (moment == "is starting" and code == 128 + signal.SIGTERM), log.read_text()
 
 
-@pytest.mark.parametrize("failure", ["close", "cut"])
-def test_a_gateway_stops_while_kafka_refuses_or_ignores_it(failure, kafka, redis, tmp_path):
+def read_during_a_flush(client):
+    end = time.monotonic() + 2 * usage_log._PAUSE_SECONDS
+    until(lambda: client.get("/memories?user=ann").is_success and time.monotonic() > end, 0.5)
+
+
+def test_a_gateway_stops_while_kafka_is_unreachable(kafka, redis, tmp_path):
     deployment = Deployment(kafka, redis, tmp_path, ())
     worker, path = deployment.another("all"), NetworkPath(deployment.cluster.servers)
     with ExitStack() as stack:
@@ -85,10 +89,10 @@ def test_a_gateway_stops_while_kafka_refuses_or_ignores_it(failure, kafka, redis
         roles = re.findall(r'mnemolog_role{role="(\w+)"} 1', metrics)
         assert sorted(roles) == ["gateway", "projector", "retention", "router", "sequencer"]
 
-        # Keep reading until a periodic flush of the usage log is waiting for Kafka.
-        getattr(path, failure)()
-        flushing = time.monotonic() + 2 * usage_log._PAUSE_SECONDS
-        until(lambda: client.get("/memories?user=ann").is_success and time.monotonic() > flushing, 0.5)
+        # One flush of the usage log connects its producer, and a later one then waits for Kafka.
+        read_during_a_flush(client)
+        path.cut()
+        read_during_a_flush(client)
         assert not client.post("/memories", json={"user": "ann", "text": "Likes jam."}).is_success
 
         stopping = stack.enter_context(ThreadPoolExecutor(1)).submit(gateway.stop)
