@@ -107,6 +107,23 @@ def test_guarantee_7_reusing_an_idempotency_key_for_another_user_erases_that_use
     assert "likes tea" not in office.read_log()
 
 
+def test_guarantee_3_retries_of_a_hold_and_its_release_undo_no_later_call(office):
+    def count_copies():
+        return len(asyncio.run(office.services.ports.people.holds.find("acme", "ann")))
+
+    assert office.call("people.hold", "first", user="ann") == office.call("people.hold", "first", user="ann")
+    copies = count_copies()
+    for _ in range(2):
+        office.call("people.release", "release", user="ann")
+    with pytest.raises(ServiceError, match="has been released"):
+        office.call("people.hold", "first", user="ann")
+    assert count_copies() == 0
+
+    office.call("people.hold", "second", user="ann")
+    office.call("people.release", "release", user="ann")
+    assert count_copies() == copies > 1
+
+
 def test_similar_names_are_shown_only_to_permitted_callers_and_never_erased(office):
     similar = ["Ann", "ann_1", "memories.ann", "users/ann/notes"]
     office.say(*(sample_commands.add_memory("OTHER", invoker=name) for name in (*similar, "anna", "joann")))
