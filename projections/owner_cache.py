@@ -4,6 +4,18 @@
    if a partition's checkpoint is unchanged, so one read validates all of that partition's entries.
 2. The total size is limited, and the least recently searched owner is evicted first. The last entry is kept regardless
    of its size.
+
+Each check handles an entry according to the first row that applies:
+
+    state at the check                          validated  afterwards
+    no search for `_IDLE_CHECKS` checks         no         evicted
+    not suspect, in an unchanged partition      no         kept
+    valid, and no search is running             yes        kept, and no longer suspect
+    valid, and a search is running              yes        kept as suspect, since that search may add older rows
+    invalid, but a search began meanwhile       yes        kept as suspect, since that search refreshes the entry
+    invalid or unreadable                       yes        evicted
+
+A suspect entry is validated again at the next check, even if its partition has not changed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,27 @@
 
 An entry shows the values that its fact replaced. The outline therefore also records which earlier facts set those
 values, and the second pass fetches them together with the entry's own fact.
+
+For example, the first pass reads these facts about one memory:
+
+    version  fact                       `_first_facts`  `_setters` afterwards    the item's `earlier`
+    0        added: content, metadata   0               none                     none
+    1        updated: content           0               content: 1               0
+    2        updated: metadata          0               content: 1, metadata: 2  0
+    3        updated: content           0               content: 3, metadata: 2  1
+
+Each item goes into `_stored` if the query selects it, but the other tables are updated either way. Suppose that version
+4 then erases the memory. It adds versions 0 to 3 to `_erased`, as items that point to the erasure, and their tombstones
+follow. `finish` chooses one item for each version:
+
+    in `_stored`  in `_erased`  tombstone seen  result
+    yes           either        no              the stored item
+    either        yes           yes             the erased item
+    no            yes           no              the erased item, because the log was compacted before this pass
+    yes           no            yes             no item, because the query does not select the erased one
+
+If the memory is erased only after the first pass, the second pass finds that erasure, and its entries in `erased_since`
+replace those of the stored items.
 """
 
 from __future__ import annotations

@@ -199,7 +199,10 @@ def read(folder: Path) -> Iterator[FactRecord]:
 
 
 def read_inbox_positions(folder: Path) -> list[str]:
-    """Return the inbox positions for each partition of the exported log, or [] if it had none."""
+    """Return the inbox positions for each partition of the exported log.
+
+    The list is empty if the log had no positions, or if the export contains only a part of the log.
+    """
     file = folder / _INBOX_POSITIONS
     return text_of(file.read_bytes()).splitlines() if file.exists() else []
 

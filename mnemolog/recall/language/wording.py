@@ -179,7 +179,7 @@ def is_request(text: str) -> bool:
 
 
 def is_steering(text: str) -> bool:
-    """Return whether a text is a short instruction about the current work, such as "push it"."""
+    """Return whether a text is short and not a question. Such a text is usually an instruction, like "push it"."""
     word_count = len(text.split()) + len(_UNSPACED_CHARACTER.findall(text)) // _UNSPACED_WORD_CHARACTERS
     return word_count <= _STEERING_WORDS and not has_question(text)
 
