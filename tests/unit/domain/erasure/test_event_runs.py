@@ -21,7 +21,9 @@ def expire_run(story, *sequences, cutoff=None):
 
 
 @pytest.mark.parametrize("erase_limit", [3, 500], ids=["long session", "short session"])
-def test_bulk_expiry_erases_all_facts_of_its_events_and_keeps_the_numbering(story, monkeypatch, erase_limit):
+def test_guarantee_1_bulk_expiry_erases_all_facts_of_its_events_and_keeps_the_numbering(
+    story, monkeypatch, erase_limit
+):
     monkeypatch.setattr(ranges, "ERASE_LIMIT", erase_limit)
     story.when(delete_event(story.id("space"), story.id("session"), 0))
 
