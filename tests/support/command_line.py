@@ -19,6 +19,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from tests.support.logs import read_facts
 
 
 class Said(NamedTuple):
@@ -88,7 +89,7 @@ def facts(data: Path) -> list[FactRecord]:
 
     async def read() -> list[FactRecord]:
         log = FolderFiles(data).log()
-        records = await log.facts(0, 0, 1_000)
+        records = await read_facts(log, 0)
         await log.close()
         return list(records)
 

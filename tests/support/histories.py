@@ -13,6 +13,7 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.logs import read_facts
 from tests.support.simulation.clients import Clients
 
 
@@ -42,7 +43,7 @@ class Told:
                 await self.log.append(partition, [said.record])
                 while await self._nodes[partition].step() is not None:
                     pass
-                for record in await self.log.facts(partition, before, 10_000):
+                for record in await read_facts(self.log, partition, before):
                     if record.key != CONTROL_KEY and record.value is not None:
                         self.clients.learn(decode_fact(record))
         return self

@@ -20,8 +20,7 @@ from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import KEY, NOON, TICK
-
-_MORE = 1_000_000
+from tests.support.logs import read_facts
 
 
 class Pipeline:
@@ -85,7 +84,7 @@ class Pipeline:
                 pass
 
     def facts(self, partition: int = 0) -> Sequence[FactRecord]:
-        return asyncio.run(self.log.facts(partition, 0, _MORE))
+        return asyncio.run(read_facts(self.log, partition))
 
     def fresh_state(self) -> State:
         """Return an empty state."""

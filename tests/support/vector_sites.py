@@ -27,6 +27,7 @@ from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import KEY
+from tests.support.logs import read_facts
 from tests.support.message_histories import Model
 from tests.support.waiting import until_async
 
@@ -139,7 +140,7 @@ async def find_by_meaning(search, query):
 
 
 async def list_messages(site):
-    records = await site.log.facts(0, 0, 1_000)
+    records = await read_facts(site.log, 0)
     return [record.headers["ce_subject"].removeprefix("message/") for record in records]
 
 

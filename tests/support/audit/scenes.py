@@ -35,6 +35,7 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.logs import read_facts
 from tests.support.simulation.clients import Clients
 
 
@@ -57,7 +58,7 @@ async def _made(path: Path, seed: int, rounds: int, told: Callable[[int], None])
         await log.append(0, [said.record for said in clients.speak() if int(said.record.key) >= 0])
         while await sequencing.step() is not None:
             pass
-        for record in await log.facts(0, before, 10_000):
+        for record in await read_facts(log, 0, before):
             if record.key != CONTROL_KEY and record.value is not None:
                 clients.learn(decode_fact(record))
         await log.append(0, proposals(sequencing.state, dice.randbytes))

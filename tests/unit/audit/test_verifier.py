@@ -25,6 +25,7 @@ from mnemolog.audit.verification.chain_walk import ChainCheck
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.streams import own_id
 from tests.support.histories import Told
+from tests.support.logs import read_facts
 
 pytestmark = pytest.mark.unit
 
@@ -62,7 +63,7 @@ class Proofs:
         await export(told.log, 2, self.export, ExportManifest("now", {}))
         for partition in range(2):
             told.log.compact(partition, nulls=True)
-            for record in await told.log.facts(partition, 0, 100_000):
+            for record in await read_facts(told.log, partition):
                 if record.headers.get("ce_type", "").split(".")[1:2] == ["erased"]:
                     stream, slot = record.headers["stream"], int(record.headers["slot"])
                     entry = json.loads(record.value or b"")["body"]["took"][0]["subject"]

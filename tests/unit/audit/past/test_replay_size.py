@@ -26,7 +26,7 @@ def test_erasures_have_a_separate_size_limit_in_a_replay(monkeypatch):
         return asyncio.run(audits_of(pipeline).replay("acme", "u1", Moment(), ())).state
 
     monkeypatch.setattr(user_slots, "MAX_FACTS", 4)  # the space, the session and two events
-    assert [row.fields["sequence"] for row in replay().rows if row.kind == "event"] == [10, 11]
+    assert [row.sequence for row in replay().rows if row.kind == "event"] == [10, 11]
 
     monkeypatch.setattr(user_slots, "MAX_ERASED_MIB", 0)
     with pytest.raises(user_slots.ReplayTooLarge, match="erasures take up"):

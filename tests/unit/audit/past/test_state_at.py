@@ -17,6 +17,7 @@ from mnemolog.projections.projector import Projector, project
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import NOON
 from tests.support.histories import Told
+from tests.support.logs import read_facts
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import (
     add_memory,
@@ -49,9 +50,9 @@ async def _at_every_moment(seed: int) -> None:
     store = MemoryStore()
     projector, tenants = Projector(told.log, store), ("acme", "acme/client", "bolt")
     live: list[tuple[Position, dict[str, Any]]] = []
-    records = [record for record in await told.log.facts(0, 0, 100_000) if record.value and "source" in record.headers]
+    records = [record for record in await read_facts(told.log, 0) if record.value and "source" in record.headers]
     ends = {r.headers["source"]: r.offset for r in records}
-    erased = {record.key for record in await told.log.facts(0, 0, 100_000) if record.value is None}
+    erased = {record.key for record in await read_facts(told.log, 0) if record.value is None}
     for source, offset in ends.items():
         cut = MemoryStore()
         projector = Projector(_Cut(told.log, offset + 1, erased), cut)  # type: ignore[arg-type]

@@ -28,6 +28,7 @@ from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 from tests.support.histories import Told
+from tests.support.logs import read_facts
 
 pytestmark = pytest.mark.unit
 
@@ -91,7 +92,7 @@ async def more(told: Told, log: Any, partitions: int) -> int:
             pass
     found = 0
     for partition in range(partitions):
-        for record in await log.facts(partition, 0, 100_000):
+        for record in await read_facts(log, partition):
             found += record.value is not None and record.headers.get("source", "").startswith("1:")
     return found
 

@@ -23,6 +23,7 @@ from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.logs import read_facts
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.unit
@@ -64,7 +65,7 @@ def test_guarantee_7_an_erasure_finishes_although_commands_keep_arriving() -> No
         await log.append(0, [log.record(one) for one in (*changes, sample_commands.delete_memory(memory))])
 
         async def closed() -> bool:
-            facts = [f for f in await log.facts(0, 0, 100_000) if f.headers.get("stream", "").endswith(memory)]
+            facts = [f for f in await read_facts(log, 0) if f.headers.get("stream", "").endswith(memory)]
             return facts[-1].headers["ce_type"] == "memory.erased.v1" and b'"ended":true' in (facts[-1].value or b"")
 
         working = asyncio.create_task(

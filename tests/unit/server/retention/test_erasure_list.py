@@ -29,6 +29,7 @@ from mnemolog.settings.settings import Settings
 from mnemolog.workers.retention.eraser import proposals
 from tests.support.audit import scenes
 from tests.support.given import NOON, given
+from tests.support.logs import read_facts
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import (
     add_memory,
@@ -65,7 +66,7 @@ class Records:
         return 0, 0
 
 
-def test_data_hidden_by_an_unfinished_erasure_is_listed() -> None:
+def test_guarantee_7_data_hidden_by_an_unfinished_erasure_is_listed() -> None:
     """The list has each hidden memory and message, but not the owner's name."""
     story = given(add_memory("one"), add_memory("another's", agent="x"), add_message("two"))
     story.when(lambda s: update_memory(s.id("memory", 0), content="more"))
@@ -169,6 +170,6 @@ def test_guarantee_7_a_list_erases_exactly_the_data_that_was_erased_after_the_co
 
 async def _there(log: Facts) -> set[bytes]:
     """Return the links of all facts but erasures."""
-    records = await log.facts(0, 0, 100_000)
+    records = await read_facts(log, 0)
     facts = [record for record in records if record.value is not None and record.key != CONTROL_KEY]
     return {link_of(record) for record in facts if "took" not in canonical_json.reread(record.value or b"")["body"]}

@@ -15,6 +15,7 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.logs import read_facts
 
 pytestmark = pytest.mark.unit
 
@@ -36,7 +37,7 @@ def test_an_idle_partition_gets_a_control_record_at_the_set_interval(seconds: fl
         """Return immediately, because there is no consumer group."""
 
     async def marks() -> int:
-        return sum(record.key == CONTROL_KEY for record in await log.facts(0, 0, 1_000))
+        return sum(record.key == CONTROL_KEY for record in await read_facts(log, 0))
 
     async def story() -> int:
         working = asyncio.create_task(
