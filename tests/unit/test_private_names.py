@@ -35,7 +35,7 @@ PRIVATE_NAMES = {
         "kafka:KafkaProducer": "_metadata _sender",
         "kafka.cluster:ClusterMetadata": "config partitions_for_topic",
         "kafka.producer.sender:Sender": "_client",
-        "kafka.net.manager:KafkaConnectionManager": "_conns",
+        "kafka.net.manager:KafkaConnectionManager": "_conns get_connection send",
     },
     "aiokafka": {
         "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
