@@ -88,7 +88,8 @@ class NetworkPath:
         for chunk in _read_chunks(server):
             answer = chunk
             for port, path in self.node_paths.items():
-                answer = answer.replace(b" 127.0.0.1:%d\r\n" % port, b" 127.0.0.1:%d\r\n" % path.port)
+                for address in (b" 127.0.0.1:%d\r\n", b"\n127.0.0.1\r\n:%d\r\n"):  # in MOVED and CLUSTER SLOTS
+                    answer = answer.replace(address % port, address % path.port)
             yield answer
 
     def _read_kafka_answers(self, broker):
