@@ -30,7 +30,7 @@ LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPRO
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak team faults check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill network load soak team faults check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -74,6 +74,9 @@ simulate: $(READY) ## Run 20,000 seeded simulations of crashes and erasures (ARG
 
 kill: $(READY) ## Kill, disconnect and pause each process of a Kafka deployment under load (ARGS="--runs 2 --only kafka")
 	@$(PY) -m tests.support.killing $(ARGS)
+
+network: $(READY) ## Cut the network between replicated servers under load, as root (ARGS="--list" shows the faults)
+	@$(PY) -m tests.support.lab $(ARGS)
 
 load: $(READY) ## Run a one-minute load test (ARGS="--runtime kafka --minutes 5 --rate 50 --report load")
 	@$(PY) -m bench.load $(ARGS)

@@ -201,10 +201,20 @@ _ROLES = {
     "extraction": (cut_extraction, "kafka", "redis"),
     "audit": (cut_audit, "kafka"),
 }
+_IN_NETWORK_LAB = {"router", "sequencer", "projector"}
+"""`make network` cuts these roles off, but it cannot deliver a request after its sender has given up."""
+
+
+def _list_deliveries(role):
+    """Return the values of `late` with which a cut runs."""
+    if role == "gateway":  # The guarantees allow a gateway's late writes to be stored.
+        return [False]
+    return [True] if role in _IN_NETWORK_LAB else [False, True]
+
+
 CUTS = {
     f"cut_{role}_{server}{'_late' if late else ''}": partial(act, role, server, late=late)
     for role, (act, *servers) in _ROLES.items()
     for server in servers
-    # Skip late delivery for gateways, because the guarantees allow their late writes to be stored.
-    for late in ((False,) if role == "gateway" else (False, True))
+    for late in _list_deliveries(role)
 }
