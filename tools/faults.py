@@ -1,7 +1,8 @@
 """Plant each fault of `tests/faults/` in a clone of the last commit, and exit with 1 unless the tests catch them all.
 
 A fault is a patch that breaks a guarantee. The text above its diff describes the fault, and has a line such as
-`Tests: tests/unit/test_flushing.py`. One of that file's quick or medium tests of a guarantee must fail.
+`Tests: tests/unit/test_flushing.py`. One of that file's quick or medium tests of a guarantee must fail. The line may
+also name a single test, as in `tests/unit/test_flushing.py::test_name`.
 """
 
 # ruff: noqa: S603, S607, T201 -- a command that runs git and pytest, and prints their results
