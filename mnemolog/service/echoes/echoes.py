@@ -20,6 +20,7 @@ from mnemolog.domain.chat.speech import strip_machinery
 from mnemolog.domain.chat.steps import read_all_calls
 from mnemolog.domain.chat.stored_values import get_words, iterate_values
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.projections.words.content_words import spell_words
 from mnemolog.service.echoes.comparison import DISTANT, MessageText, ParsedText, WordCountCache, read_claims
 from mnemolog.service.echoes.readers import ALL_TIMES, MESSAGE_VERSION, Readers, Reading, Source, make_filter
@@ -98,8 +99,8 @@ def warn_of_missing_list(answers: Iterable[Answer]) -> list[str]:
     """Return a warning if some answers could not be confirmed as echoes because their language has no word list."""
     if not (count := sum(answer.lacks_list and answer.is_possible for answer in answers)):
         return []
-    reason = "there is no word list for their language, so only literal repetitions are matched"
-    return [f"answers that may repeat it, and stay unless you include them: {count:,}; {reason}"]
+    reason = "there is no word list for the language, so only literal repetitions are matched"
+    return [f"{format_count(count, 'answer')} may repeat this content, but will be kept unless included; {reason}"]
 
 
 class EchoFinder:

@@ -51,7 +51,7 @@ def test_log_still_verifies_after_being_signed_and_moved(
     code, out = ran(capsys, "verify", "--jobs", "2")
     assert code == 0, out
     assert_audit_passed(out)
-    assert "0 taken as stored" in out, "on Kafka the commands of erased facts are still there"
+    assert "0 accepted without a command" in out, "on Kafka the commands of erased facts are still there"
     signer = ("--key", "audit.key", "--heads", "heads")
     assert ran(capsys, "sign", *signer)[0] == 0
     assert ran(capsys, "prove-erasure", erased, "--key", "audit.key", "--out", "receipt.json")[0] == 1

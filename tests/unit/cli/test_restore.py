@@ -101,7 +101,7 @@ def test_a_restore_reapplies_undos_retirements_and_withdrawals(run: Run, data: P
         memory.restore(paused.id)
     report = restore(run).out
     assert "repeated: 5" in report
-    assert f"after the list of {json.loads(Path('list').read_text().splitlines()[0])['created']}" in report
+    assert f"The erasure list is from {json.loads(Path('list').read_text().splitlines()[0])['created']}" in report
     assert "Mallory" not in Path("list").read_text()
     assert list_texts("restored") == ["Plays chess.", "The bank is Alpha."]
     with Memory("restored") as memory:

@@ -167,7 +167,7 @@ def test_the_command_line_lists_the_people_and_shows_its_progress(memory, shared
     command = ["undo", "--memory", rule.id, "--version", "1", "--user", SHARED, *where]
 
     assert main(command) == 0
-    assert "Users who received it: 5\n  person-0, person-1, " in capsys.readouterr().out
+    assert "Users whose answers repeat this content: 5\n  person-0, person-1, " in capsys.readouterr().out
 
     assert main([*command, "--apply", "--json"]) == 0
     printed = capsys.readouterr()
