@@ -41,12 +41,17 @@ PRIVATE_NAMES = {
         "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
         "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher _isolation_level",
         "aiokafka.admin:AIOKafkaAdminClient": "_client",
-        "aiokafka:AIOKafkaClient": "_conns _request_timeout_ms fetch_all_metadata",
+        "aiokafka:AIOKafkaClient": (
+            "_conns _get_conn _get_conn_lock _md_synchronizer _metadata_update _request_timeout_ms add_topic bootstrap"
+            " force_metadata_update get_random_node send"
+        ),
+        "aiokafka.cluster:ClusterMetadata": "_partitions need_all_topic_metadata",
+        "aiokafka.protocol.fetch:FetchRequest": "_CLASSES _rack_id",
         "aiokafka.conn:AIOKafkaConnection": "_on_close_cb _requests _writer",
         "aiokafka.consumer.group_coordinator:GroupCoordinator": "coordinator_id request_rejoin",
         "aiokafka.producer.message_accumulator:MessageAccumulator": "_batches fail_all",
         "aiokafka.producer.message_accumulator:MessageBatch": "_drain_waiter",
-        "aiokafka.consumer.fetcher:Fetcher": "_max_partition_fetch_bytes _pending_tasks",
+        "aiokafka.consumer.fetcher:Fetcher": "_max_partition_fetch_bytes _pending_tasks _proc_offset_request",
         "aiokafka.consumer.fetcher:PartitionRecords": "_unpack_records",
         "aiokafka.record.default_records:_DefaultRecordBatchPy": "_buffer",
     },

@@ -10,7 +10,9 @@ from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
+from mnemolog.workers.log.kafka_client import get_client
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka_offsets import fetch_ends, find_offsets
 
 
 async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -> list[range]:
@@ -25,11 +27,10 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         partitions = [TopicPartition(cluster.topic(topic), number) for number in range(count)]
 
         starts = await consumer.beginning_offsets(partitions)
-        ends = await consumer.end_offsets(partitions)
+        ends = await fetch_ends(consumer, partitions)
         if until is not None:
             # Kafka's search includes the given millisecond, so start one millisecond after `until`.
-            later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
-            ends |= {tp: first.offset for tp, first in later.items() if first is not None}
+            ends |= await find_offsets(consumer, partitions, until // 1_000 + 1)
     except KafkaError as error:
         message = (
             f"cannot get the offsets of {cluster.topic(topic)}: {error!r}; check the brokers, "
@@ -72,6 +73,12 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
 
 
 async def _count_partitions(consumer: AIOKafkaConsumer, topic: str) -> int:
-    """Fetch a topic's current partition count from a broker, since the inbox can gain partitions at any time."""
-    metadata = await consumer._client.fetch_all_metadata()  # noqa: SLF001 -- the consumer offers only what it has cached
-    return len(metadata.partitions_for_topic(topic) or ())
+    """Fetch a topic's current partition count, since the inbox can gain partitions at any time.
+
+    Two brokers are asked, because one may be cut off from its cluster. Partitions are never removed.
+    """
+    views = await get_client(consumer).fetch_two_views([topic])
+    if not views:
+        message = "no broker has responded"
+        raise KafkaError(message)
+    return max(len(view.partitions_for_topic(topic) or ()) for view in views.values())

@@ -9,6 +9,7 @@ from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka_offsets import fetch_ends
 
 
 async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[list[ConsumerRecord]]:
@@ -18,7 +19,7 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         await consumer.start()
         partitions = [TopicPartition(cluster.topic(topic), number) for number in range(cluster.partitions)]
         consumer.assign(partitions)
-        ends = await consumer.end_offsets(partitions)
+        ends = await fetch_ends(consumer, partitions)
         begins = await consumer.beginning_offsets(partitions)
 
         stored: list[ConsumerRecord] = []

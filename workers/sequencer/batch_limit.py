@@ -2,14 +2,30 @@
 
 Under a Kafka quota, a large batch can take longer than the transaction timeout. The broker then aborts the transaction,
 and would abort every retry of the same batch.
+
+Commits are also slow or fail while a broker restarts, whatever their size. Tiny batches would then let the backlog
+grow, so the limit has a floor in bytes. Only a series of failures, as under a very low quota, takes it below the floor.
 """
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 BATCH = 500  # the most commands in one transaction
-_FAST_SECONDS = 2.0
+_FLOOR_BYTES = 64 << 10
+_FAILURES_AT_FLOOR = 2
+"""How many failures in a row respect the floor."""
+_FAST_SECONDS = 5.0
+"""Commits faster than this increase the batch size. Even a batch of twice the size would then not be slow."""
 _SLOW_SECONDS = 15.0
 """Commits slower than this reduce the batch size. It is half of Kafka's transaction timeout, to avoid aborts."""
+
+
+class BatchSize(NamedTuple):
+    """The number of commands in a transaction, and their total size."""
+
+    commands: int
+    size: int
 
 
 class BatchLimit:
@@ -19,18 +35,30 @@ class BatchLimit:
         self.commands = BATCH
         self.failures = 0
         """The number of failed transactions since the limit was last at its maximum."""
+        self._failures_in_a_row = 0
 
-    def record_failure(self, commands: int) -> None:
+    def record_failure(self, batch: BatchSize) -> None:
         """Shrink the limit after a failed batch. The step is large, because each attempt may cost a timeout."""
-        if commands:
-            self.commands = max(1, commands // 4)
+        if batch.commands:
             self.failures += 1
+            self._failures_in_a_row += 1
+            floor = _find_floor(batch) if self._failures_in_a_row <= _FAILURES_AT_FLOOR else 1
+            self._shrink(max(batch.commands // 4, floor))
 
-    def record_commit(self, commands: int, seconds: float) -> None:
+    def record_commit(self, batch: BatchSize, seconds: float) -> None:
         """Grow the limit after a fast commit. The step is small, because a quota allows short bursts."""
+        self._failures_in_a_row = 0
         if seconds < _FAST_SECONDS:
             self.commands = min(BATCH, self.commands + self.commands // 4 + 1)
-        elif seconds > _SLOW_SECONDS and commands:
-            self.commands = max(1, commands // 2)
+        elif seconds > _SLOW_SECONDS and batch.commands:
+            self._shrink(max(batch.commands // 2, _find_floor(batch)))
         if self.commands == BATCH:
             self.failures = 0
+
+    def _shrink(self, commands: int) -> None:
+        self.commands = min(self.commands, commands)
+
+
+def _find_floor(batch: BatchSize) -> int:
+    """Return how many commands like these make up the floor."""
+    return max(1, _FLOOR_BYTES * batch.commands // max(batch.size, 1))

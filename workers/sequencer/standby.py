@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.records import FactRecord, is_full_page
@@ -38,7 +38,11 @@ class Standby:
         partition: int,
         partitions: int = 1,
         on_page: Replayed = lambda *_: None,
+        *,
+        peek_end: Callable[[int], Awaitable[int]] | None = None,
     ) -> None:
+        """`peek_end` is a cheaper `log.end` for polling, whose result may be old."""
+        self._peek_end = peek_end or log.end
         self._log = log
         self._open = snapshot
         self._partition = partition
@@ -53,7 +57,7 @@ class Standby:
     async def catch_up(self) -> bool:
         """Fold one round of facts, and return whether the end of the log was reached. Raises Unavailable."""
         self._save_if_due()  # An erasure must reach the file even if the log is idle or unavailable.
-        end = await self._log.end(self._partition)
+        end = await self._peek_end(self._partition)
         if end == self._reached_end:
             self._save_if_due(is_idle=time.monotonic() - self._folded_at > _IDLE_SECONDS)
             return True
@@ -108,6 +112,9 @@ class Standby:
         if self._last_record is None:
             return ()
         page = await self._log.facts(self._partition, self._last_record.offset, limit)
+        if not page:  # The read may have been old, so repeat it up to the confirmed end.
+            await self._log.end(self._partition)
+            page = await self._log.facts(self._partition, self._last_record.offset, limit)
         if page and page[0] == self._last_record:
             return page
         _log.warning("partition %d: a record that the standby had read is gone; replaying all facts", self._partition)

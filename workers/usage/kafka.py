@@ -25,6 +25,7 @@ from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka_offsets import fetch_ends
 
 _log = logging.getLogger(__name__)
 _SENTINEL = b"mark"
@@ -179,7 +180,7 @@ class KafkaUsage:
             await consumer.start()
             consumer.assign([tp])
             await consumer.seek_to_beginning(tp)
-            end = (await consumer.end_offsets([tp]))[tp]
+            end = (await fetch_ends(consumer, [tp]))[tp]
 
             silent_seconds = 0.0
             while await consumer.position(tp) < end:

@@ -88,6 +88,9 @@ class MemoryLog:
         first = bisect_left(facts, start, key=lambda record: record.offset)
         return page_of(facts[first : first + limit], limit)
 
+    async def peek_end(self, partition: int) -> int:
+        return await self.end(partition)
+
     async def end(self, partition: int) -> int:
         """Return the offset after the last fact record."""
         return self._partitions[partition].following_fact

@@ -107,7 +107,7 @@ def reader(monkeypatch):
         for at in (5, 6)
     ]
     reader = AsyncMock()
-    reader.read.side_effect = lambda offset, limit: [record for record in records if record.offset >= offset][:limit]
+    reader.read.side_effect = lambda offset, limit, **_: [one for one in records if one.offset >= offset][:limit]
     monkeypatch.setattr(senders, "PartitionReader", lambda *_: reader)
     monkeypatch.setattr(senders, "fetch_topics", AsyncMock(return_value={INBOX: SimpleNamespace(partitions=1)}))
     return reader

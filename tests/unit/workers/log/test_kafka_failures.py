@@ -11,9 +11,10 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthoriza
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import START, CommandRecord, Transaction
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS
-from mnemolog.workers.log import kafka, kafka_cluster
+from mnemolog.workers.log import kafka
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.support.doubles.kafka_offsets import trust_fake_consumers
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit
@@ -65,7 +66,7 @@ def broker(monkeypatch):
 
         return AsyncMock(read=read, pass_markers=lambda offset: offset + 1)
 
-    monkeypatch.setattr(kafka_cluster, "_found", {})
+    broker.confirmed = trust_fake_consumers(monkeypatch)
     monkeypatch.setattr(Cluster, "consumer", lambda _: broker.consumer)
     monkeypatch.setattr(Cluster, "producer", make_producer)
     monkeypatch.setattr(kafka, "Writer", make_writer)
@@ -159,7 +160,7 @@ async def test_guarantee_5_reads_reach_the_end_that_bounds_has_returned(log, bro
 
 @story
 async def test_guarantee_5_the_end_waits_for_the_markers_of_a_commit(log, broker):
-    broker.consumer.end_offsets = answer_with(4, 4, 11)
+    broker.consumer.end_offsets = answer_with(4, 4, 4, 11)
     await log.take(0)
     assert await log.commit(0, EMPTY) == 10
     assert await log.end(0) == 11
@@ -181,8 +182,30 @@ async def test_guarantee_9_an_end_that_stays_too_low_is_reported_until_the_next_
 
 
 @story
+async def test_a_peek_is_confirmed_only_if_it_is_lower_than_an_earlier_end(log, broker):
+    broker.consumer.end_offsets = answer_with(5, 7, 3, 8, 3, 4)
+    assert [await log.peek_end(0) for _ in range(4)] == [5, 7, 8, 4]
+    assert broker.confirmed == [False, False, False, True, False, True]
+    await log.facts(0, 0, 1)
+    assert broker.known_ends == [4], "a real loss lowers the end that reads wait for"
+
+
+@story
+async def test_guarantee_5_a_late_answer_does_not_lower_the_end_that_reads_reach(log, broker):
+    async def answer_late(partitions):
+        broker.consumer.end_offsets = answer_with(9)
+        await log.end(0)
+        return dict.fromkeys(partitions, 5)
+
+    broker.consumer.end_offsets = answer_late
+    await log.end(0)
+    await log.facts(0, 0, 1)
+    assert broker.known_ends == [9]
+
+
+@story
 async def test_guarantee_1_a_released_partition_accepts_no_commit_and_waits_for_no_marker(log, broker):
-    broker.consumer.end_offsets = answer_with(4)
+    broker.consumer.end_offsets = answer_with(4, 4)
     await log.take(0)
     await log.commit(0, EMPTY)
     await log.release(0)

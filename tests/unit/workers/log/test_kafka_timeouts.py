@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from types import SimpleNamespace
-from typing import Any
+from unittest.mock import AsyncMock, Mock
 
+import aiokafka.client
 import pytest
 from aiokafka.errors import KafkaConnectionError
+from aiokafka.protocol.metadata import MetadataResponse_v5
 
 from mnemolog.workers.log import kafka_cluster
 from mnemolog.workers.log.kafka_cluster import Cluster
@@ -35,13 +36,17 @@ def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: 
 def test_new_clients_bootstrap_from_all_discovered_brokers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The configured broker may be down when the next client starts."""
     monkeypatch.setattr(kafka_cluster, "_found", {})
-    brokers = [SimpleNamespace(host=host, port=9092) for host in ("a.example", "b.example", "::1")]
+    brokers = [(number, host, 9092, None) for number, host in enumerate(["a.example", "b.example", "::1"])]
+    connection = Mock(send=AsyncMock(return_value=MetadataResponse_v5(0, brokers, "", 0, [])))
+    monkeypatch.setattr(aiokafka.client, "create_conn", AsyncMock(return_value=connection))
 
-    client: Any = SimpleNamespace(
-        start=lambda: asyncio.sleep(0), _client=SimpleNamespace(cluster=SimpleNamespace(brokers=lambda: brokers))
-    )
+    async def story() -> None:
+        admin = named.admin()
+        await admin.start()
+        await admin.close()
+
     named = Cluster("a.example:9092")
     assert named.known == ["a.example:9092"]
-    asyncio.run(named.start_client(client))
-    assert Cluster("a.example:9092").known == ["a.example:9092", "b.example:9092", "[::1]:9092"]
+    asyncio.run(story())
+    assert sorted(Cluster("a.example:9092").known) == ["[::1]:9092", "a.example:9092", "b.example:9092"]
     assert Cluster("other.example:9092").known == ["other.example:9092"]

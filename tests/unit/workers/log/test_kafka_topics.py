@@ -10,11 +10,12 @@ from aiokafka.errors import KafkaError, TopicAuthorizationFailedError, UnknownTo
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, OUTCOMES
-from mnemolog.workers.log import kafka_cluster, kafka_topics
+from mnemolog.workers.log import kafka_topics
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_expiry import delete_old, fetch_ranges
 from mnemolog.workers.log.kafka_tail import tail_topic
 from mnemolog.workers.log.kafka_topics import ExistingTopic, fetch_topics, inspect
+from tests.support.doubles.kafka_offsets import trust_fake_consumers
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit
@@ -32,8 +33,9 @@ class Consumer:
     def __init__(self):
         self.times = {}
         self.start, self.stop = AsyncMock(), AsyncMock()
-        metadata = Mock(partitions_for_topic={INBOX: {0, 1, 2}}.get)
-        self._client = AsyncMock(fetch_all_metadata=AsyncMock(return_value=metadata))
+        # The first broker has not heard of the inbox's third partition.
+        views = {count: Mock(partitions_for_topic={INBOX: set(range(count))}.get) for count in (2, 3)}
+        self._client = AsyncMock(fetch_two_views=AsyncMock(return_value=views))
         self._positions = {}
         self._fetches = count()
 
@@ -71,7 +73,7 @@ class Consumer:
 @pytest.fixture
 def consumer(monkeypatch):
     consumer = Consumer()
-    monkeypatch.setattr(kafka_cluster, "_found", {})
+    trust_fake_consumers(monkeypatch)
     monkeypatch.setattr(Cluster, "consumer", lambda _, **__: consumer)
     return consumer
 

@@ -52,6 +52,7 @@ async def test_the_timeout_grows_only_after_a_single_command_timed_out(
 ):
     broker = AbortingBroker()
     monkeypatch.setattr(Cluster, "producer", broker.create_producer)
+    monkeypatch.setattr(KafkaLog, "end", AsyncMock(return_value=0))
     monkeypatch.setattr(kafka_transaction, "time", SimpleNamespace(monotonic=lambda: broker.now))
     transaction = Transaction(START, "c", control=False, outcomes=(OutcomeRecord("c", b"{}"),) * commands)
 

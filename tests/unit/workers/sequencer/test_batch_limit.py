@@ -10,7 +10,7 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Fenced
 from mnemolog.domain.values.rules import Rules
 from mnemolog.monitoring.partitions import PartitionHealth
-from mnemolog.workers.sequencer.batch_limit import BATCH, BatchLimit
+from mnemolog.workers.sequencer.batch_limit import BATCH, BatchLimit, BatchSize
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
@@ -42,7 +42,7 @@ async def test_the_batch_limit_survives_restarts_and_repeated_aborts_log_a_quota
 
     monkeypatch.setattr(sequencing, "_FENCED_SECONDS", 0)
     log = AbortingTwice(lambda: NOON, partitions=1)
-    await log.append(0, [encode_command(envelope(add_memory("text"))) for _ in range(64)])
+    await log.append(0, [encode_command(envelope(add_memory("text " * 4_000))) for _ in range(64)])
     task = asyncio.create_task(sequencing.sequence(log, create_loop, PartitionHealth(0), lambda: asyncio.sleep(0)))
     await until_async(lambda: sum(sizes[2:]) == 64)
     task.cancel()
@@ -56,16 +56,56 @@ async def test_the_batch_limit_survives_restarts_and_repeated_aborts_log_a_quota
     assert "No action is needed" not in second
 
 
+def make_batch(commands, each=1_024):
+    return BatchSize(commands, commands * each)
+
+
 def test_slow_commits_shrink_the_limit_and_fast_commits_restore_it():
     limit = BatchLimit()
-    limit.record_commit(100, seconds=20)
+    limit.record_commit(make_batch(100, each=1 << 20), seconds=20)
     assert limit.commands == 50
-    limit.record_commit(2, seconds=20)
+    limit.record_commit(make_batch(2, each=1 << 20), seconds=20)
     assert limit.commands == 1
 
-    limit.record_failure(1)
+    limit.record_failure(make_batch(1))
     assert limit.commands == 1
     for _ in range(25):
-        limit.record_commit(1, seconds=0.01)
+        limit.record_commit(make_batch(1), seconds=0.01)
     assert limit.commands == BATCH
     assert limit.failures == 0
+
+
+@pytest.mark.parametrize(
+    "setbacks", [["slow"], ["failed"], ["failed", "slow", "failed", "failed", "slow"]], ids=" ".join
+)
+def test_a_brokers_restart_does_not_shrink_batches_to_one_command(setbacks):
+    """Traffic is light, a restart delays a few commits, and every later commit takes three seconds at any size."""
+    limit = BatchLimit()
+    for setback in setbacks:
+        if setback == "slow":
+            limit.record_commit(make_batch(2), seconds=20)
+        else:
+            limit.record_failure(make_batch(2))
+
+    backlog, seconds = 400, 0
+    while backlog > 0:
+        backlog -= limit.commands
+        seconds += 3
+        limit.record_commit(make_batch(limit.commands), seconds=3)
+    assert seconds <= 15
+
+
+@pytest.mark.parametrize("bytes_per_second", [100, 1_000, 10_000, 100_000])
+def test_a_low_quota_slows_a_sequencer_down_but_does_not_stop_it(bytes_per_second):
+    """The broker aborts a transaction after 30 seconds."""
+    limit, seconds, committed = BatchLimit(), 0, 0
+    while seconds < 3_600:
+        batch = make_batch(limit.commands)
+        needed = batch.size / bytes_per_second
+        seconds += min(needed, 30)
+        if needed > 30:
+            limit.record_failure(batch)
+        else:
+            limit.record_commit(batch, needed)
+            committed += batch.size
+    assert committed > 0.9 * bytes_per_second * seconds

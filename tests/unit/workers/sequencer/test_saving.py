@@ -258,7 +258,7 @@ def test_guarantee_7_a_standby_saves_an_erasure_while_the_log_is_unavailable(par
         await standby.catch_up()
         assert partition.saved_offset == 0
 
-        monkeypatch.setattr(partition.log, "end", Mock(side_effect=Unavailable))
+        monkeypatch.setattr(standby, "_peek_end", Mock(side_effect=Unavailable))
         partition.seconds = 4.5
         with pytest.raises(Unavailable):
             await standby.catch_up()

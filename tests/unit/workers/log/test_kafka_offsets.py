@@ -1,0 +1,270 @@
+"""Which answers about a partition's end are believed, in clusters that real test brokers would take long to build."""
+
+import asyncio
+import re
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+
+import aiokafka.client
+import pytest
+from aiokafka import TopicPartition
+from aiokafka.errors import KafkaTimeoutError, NotLeaderForPartitionError
+from aiokafka.protocol.metadata import MetadataRequest, MetadataResponse_v5
+from aiokafka.protocol.offset import OffsetResponse_v3
+
+from mnemolog.workers.log import kafka_brokers, kafka_client, kafka_cluster, kafka_offsets
+from mnemolog.workers.log.kafka_brokers import LiveBrokers
+from mnemolog.workers.log.kafka_client import get_client
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_offsets import fetch_ends, find_offsets
+from tests.support.system.sequencers import story
+from tests.support.waiting import until_async
+
+pytestmark = pytest.mark.unit
+
+TP = TopicPartition("facts", 0)
+OLD, NEW = 10, 20
+
+
+@dataclass
+class View:
+    """What a broker believes about the partition and the cluster. A broker without a view never responds."""
+
+    leader: int
+    in_sync: str
+    listed: str
+    end: int = NEW
+
+
+BEFORE = View(1, "123", "123", OLD)
+AFTER = View(2, "23", "23")
+
+
+class Network:
+    """Brokers that answer from their views. Broker n listens on port n, and clients start from broker 1."""
+
+    def __init__(self):
+        self.views, self.replicas, self.requests = {}, "123", []
+
+    async def connect(self, _host, port, **_):
+        return Connection(self, port)
+
+
+class Connection:
+    def __init__(self, network, broker):
+        self._network, self._broker = network, broker
+
+    def connected(self):
+        return True
+
+    def close(self, reason=None):
+        del reason
+        closed = asyncio.get_running_loop().create_future()
+        closed.set_result(None)
+        return closed
+
+    async def send(self, request, **_):
+        self._network.requests.append((self._broker, request))
+        if (view := self._network.views.get(self._broker)) is None:
+            await asyncio.sleep(0.2)
+            raise TimeoutError
+        if isinstance(request, MetadataRequest):
+            partition = (0, 0, view.leader, [*map(int, self._network.replicas)], [*map(int, view.in_sync)], [])
+            topics = [] if request._topics == [] else [(0, TP.topic, False, [partition])]
+            return MetadataResponse_v5(0, [(int(n), "broker", int(n), None) for n in view.listed], "", 1, topics)
+        code = 0 if view.leader == self._broker else NotLeaderForPartitionError.errno
+        return OffsetResponse_v3(0, [(TP.topic, [(0, code, -1, view.end)])])
+
+
+@pytest.fixture
+def network(monkeypatch):
+    network = Network()
+    monkeypatch.setattr(aiokafka.client, "create_conn", network.connect)
+    monkeypatch.setattr(aiokafka.client, "random", SimpleNamespace(shuffle=list.sort))
+    monkeypatch.setattr(Cluster, "known", ["broker:1"])
+    monkeypatch.setattr(kafka_cluster, "_found", {})
+    monkeypatch.setattr(kafka_offsets, "_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(kafka_offsets, "_PATIENCE_SECONDS", 0.05)
+    return network
+
+
+@asynccontextmanager
+async def open_consumer():
+    consumer = Cluster("broker:1").consumer()
+    await consumer.start()
+    await get_client(consumer).add_topic(TP.topic)
+    try:
+        yield consumer
+    finally:
+        await consumer.stop()
+
+
+@pytest.mark.parametrize(
+    ("replicas", "views"),
+    [
+        pytest.param("123", {1: BEFORE, 2: AFTER, 3: AFTER}, id="the leader was replaced"),
+        pytest.param("123", {1: BEFORE, 2: View(2, "2", "2"), 3: None}, id="and the other follower is down"),
+        pytest.param("12", {1: View(1, "12", "123", OLD), 2: View(2, "2", "23"), 3: AFTER}, id="two replicas"),
+        pytest.param(
+            "12345",
+            {n: View(1, "12345", "12345", OLD) if n < 3 else View(3, "345", "345") for n in range(1, 6)},
+            id="two of five brokers agree on the old leader",
+        ),
+        pytest.param(
+            "123",
+            {1: View(1, "13", "13"), 2: View(2, "123", "123", OLD), 3: View(1, "13", "13")},
+            id="a follower was replaced",
+        ),
+        pytest.param("123", {1: View(1, "123", "123"), 2: None, 3: View(1, "123", "123")}, id="a follower is silent"),
+        pytest.param("123", {1: View(1, "1", "1"), 2: None, 3: None}, id="the only replica that is left"),
+        pytest.param("12345", dict.fromkeys([1, 2], View(1, "12", "12")), id="two of five replicas are left"),
+    ],
+)
+@story
+async def test_guarantee_5_the_end_comes_from_the_real_leader(network, replicas, views):
+    network.replicas, network.views = replicas, views
+    async with open_consumer() as consumer:
+        assert await fetch_ends(consumer, [TP]) == await find_offsets(consumer, [TP], 5) == {TP: NEW}
+
+
+@pytest.mark.parametrize(
+    ("replicas", "views"),
+    [
+        pytest.param("123", {1: BEFORE}, id="only the leader responds"),
+        pytest.param("12", {1: View(1, "12", "123", OLD), 3: BEFORE}, id="a broker without a replica has no vote"),
+        pytest.param("12345", dict.fromkeys([1, 2], View(1, "12345", "12345", OLD)), id="a minority agrees"),
+        pytest.param("12", {1: View(1, "1", "12", OLD), 2: View(-1, "", "12")}, id="a replica disagrees"),
+    ],
+)
+@story
+async def test_guarantee_5_an_end_that_cannot_be_confirmed_is_an_error(network, monkeypatch, replicas, views):
+    network.replicas, network.views = replicas, views
+    async with open_consumer() as consumer:
+        assert await fetch_ends(consumer, [TP], confirm=False) == {TP: OLD}
+        monkeypatch.setattr(kafka_offsets, "_TIMEOUT_SECONDS", 0.6)
+        with pytest.raises(KafkaTimeoutError):
+            await fetch_ends(consumer, [TP])
+
+
+@pytest.mark.parametrize(("replicas", "requests"), [("1", 1), ("123", 2)])
+@story
+async def test_a_confirmation_costs_at_most_one_request(network, monkeypatch, replicas, requests):
+    monkeypatch.setattr(kafka_offsets, "_PATIENCE_SECONDS", 600)
+    network.replicas, network.views = replicas, dict.fromkeys([1, 2, 3], View(1, replicas, "123"))
+    async with open_consumer() as consumer:
+        network.requests.clear()
+        await fetch_ends(consumer, [TP])
+        assert len(network.requests) == requests
+
+
+@story
+async def test_one_client_checks_two_brokers_and_all_clients_leave_the_replaced_one(network, monkeypatch):
+    monkeypatch.setattr(kafka_client, "CHECK_SECONDS", 0.01)
+    listed = "123456789"
+    network.views = {int(n): View(1, "123", listed, OLD) for n in listed}
+    async with open_consumer() as first, open_consumer() as second:
+        asked = [(broker, request._topics) for broker, request in network.requests]
+        assert {tuple(topics) for _, topics in asked} == {(), (TP.topic,)}
+
+        network.views |= {int(n): View(2, "23", listed[1:]) for n in listed[1:]}
+        await until_async(lambda: fetch_ends(first, [TP], confirm=False), accept={TP: NEW}.__eq__)
+        network.requests.clear()
+        assert await fetch_ends(second, [TP], confirm=False) == {TP: NEW}
+        assert 1 not in dict(network.requests)
+
+        network.requests.clear()
+        await until_async(lambda: asyncio.sleep(0, len(network.requests) >= 10))
+        assert len(dict(network.requests)) <= 4, "two brokers, unless the checks have just moved on to another two"
+        assert all(request._topics == [] for _, request in network.requests)
+
+
+@story
+async def test_a_silent_broker_delays_no_other_connection_and_is_not_chosen_again(network, monkeypatch):
+    network.views = dict.fromkeys([1, 2, 3], BEFORE)
+    timed_out = asyncio.Event()
+
+    async def connect(host, port, **_):
+        if port == 2:
+            await timed_out.wait()
+            raise TimeoutError
+        return await network.connect(host, port)
+
+    async with open_consumer() as first, open_consumer() as second:
+        monkeypatch.setattr(aiokafka.client, "create_conn", connect)
+        connecting = asyncio.create_task(get_client(first).ready(2))
+        await asyncio.sleep(0)
+        assert await get_client(first).fetch_view(3)
+        timed_out.set()
+        assert not await connecting
+        assert {get_client(second).get_random_node() for _ in range(100)} == {1, 3}
+
+
+@story
+async def test_a_client_without_topics_does_not_ask_about_all_topics(network):
+    network.views = {1: View(1, "1", "1")}
+    consumer = Cluster("broker:1").consumer()
+    await consumer.start()
+    await get_client(consumer).force_metadata_update()
+    await consumer.stop()
+    assert [request._topics for _, request in network.requests] == [[], []]
+
+
+@pytest.mark.parametrize(
+    ("lists", "replaced"),
+    [
+        pytest.param({1: "123", 2: "23"}, "1", id="its own list does not save a broker"),
+        pytest.param({1: "12", 2: "23"}, "1", id="its own list condemns no broker"),
+        pytest.param({1: "13", 2: "23"}, "", id="two brokers that omit each other decide nothing"),
+        pytest.param({2: "23"}, "1", id="one answer"),
+    ],
+)
+def test_a_broker_is_replaced_if_a_credible_peer_omits_it(lists, replaced):
+    brokers = LiveBrokers()
+    brokers.record_check({broker: [*map(int, listed)] for broker, listed in lists.items()})
+    assert [broker for broker in (1, 2, 3) if brokers.is_replaced(broker)] == [*map(int, replaced)]
+
+
+@pytest.mark.parametrize("event", ["a peer lists it", "nobody else responds", "the result expires"])
+def test_a_replaced_broker_is_used_again(monkeypatch, event):
+    brokers = LiveBrokers()
+    brokers.record_addresses({1: "a:1", 2: "b:2"})
+    brokers.record_check({2: [2]})
+    assert brokers.list_addresses(["a:1", "alias:1"]) == ["alias:1", "b:2"]
+
+    if event == "a peer lists it":
+        brokers.record_live([1, 2])
+    elif event == "nobody else responds":
+        brokers.record_check({})
+    else:
+        later = kafka_brokers.time.monotonic() + 31
+        monkeypatch.setattr(kafka_brokers.time, "monotonic", lambda: later)
+    assert brokers.list_addresses(["a:1"]) == ["a:1", "b:2"]
+
+
+def test_another_client_takes_over_the_checks_when_one_closes():
+    brokers = LiveBrokers()
+    assert not brokers.start_check("first"), "one broker has no peer to ask"
+    brokers.record_addresses({1: "a:1", 2: "b:2"})
+    assert [brokers.start_check(client) for client in ("second", "first")] == [False, True]
+    brokers.stop_checks("first")
+    assert brokers.start_check("second")
+
+
+@story
+async def test_a_callers_options_take_precedence_over_the_idle_time():
+    """The default stays below the four minutes after which some firewalls forget a connection."""
+    for options, expected in [({}, 180_000), ({"connections_max_idle_ms": 5}, 5)]:
+        cluster = Cluster("unused", options=options)
+        for client in (cluster.consumer(), cluster.producer(), cluster.admin()):
+            assert get_client(client)._connections_max_idle_ms == expected
+            client._closed = True
+
+
+def test_no_module_believes_an_unconfirmed_end():
+    root = Path(__file__).parents[4]
+    sources = [path for folder in ("mnemolog", "workers", "projections") for path in (root / folder).rglob("*.py")]
+    unconfirmed = re.compile(r"\.(end_offsets|offsets_for_times|seek_to_end)\(")
+    assert len(sources) > 100
+    assert [path.name for path in sources if unconfirmed.search(path.read_text("utf-8"))] == [], "use kafka_offsets"
