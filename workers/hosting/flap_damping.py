@@ -1,7 +1,7 @@
-"""Flap damping for store health probes.
+"""Flap damping for server health probes.
 
 An overloaded server fails probes at random. If only the last probe counted, partitions would keep moving to whichever
-worker was lucky. A store that fails again soon after recovering is therefore treated as down until it is stable.
+worker was lucky. A server that fails again soon after recovering is therefore treated as down until it is stable.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import math
 from collections.abc import Mapping
 
 _RELAPSE_SECONDS = 20.0
-"""A store is flapping if it recovers and then fails again within this many seconds of its last failure."""
+"""A server is flapping if it recovers and then fails again within this many seconds of its last failure."""
 _HOLD_SECONDS = 60.0
-"""How long a flapping store must pass every probe to be considered stable."""
+"""How long a flapping server must pass every probe to be considered stable."""
 
 
 class FlapDamper:

@@ -103,7 +103,7 @@ def test_only_a_lasting_outage_starts_a_rebalance(monkeypatch):
 
     assignment._membership.rejoin = rejoin
     assign(assignment, [])
-    asyncio.run(assignment._watch_store(nullcontext(probe)))
+    asyncio.run(assignment._watch_servers(nullcontext(probe)))
 
     assert reported_at == outages
     # Only the long outage counts. Its start and end each trigger a rebalance after 13 s.
@@ -134,7 +134,7 @@ def test_a_flapping_store_is_reported_as_unreachable_until_it_stabilizes(monkeyp
 
     assignment._membership.rejoin = rejoin
     assign(assignment, [])
-    asyncio.run(assignment._watch_store(nullcontext(probe)))
+    asyncio.run(assignment._watch_servers(nullcontext(probe)))
 
     # The store flaps until 900 s. The first 100 s allow for probes that succeed by chance.
     assert reported_at >= set(range(100, 900, 5))
