@@ -2,7 +2,6 @@
 
 import json
 import random
-from dataclasses import fields, replace
 
 import pytest
 
@@ -10,16 +9,11 @@ from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, Event
 from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import to_text
-from mnemolog.projections.projector import Projector
-from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.service.context import Context, Principal
-from mnemolog.service.models import dump_result
-from mnemolog.service.ports import Ports
-from mnemolog.service.services import Services
 from mnemolog.service.spaces import event_pages
 from mnemolog.workers.log.sqlite import connect
 from tests.support import sample_commands as commands
+from tests.support.event_queries import open_services, read_all
 from tests.support.pipeline import Pipeline
 from tests.support.redis_stores import PassingRedisStore
 from tests.support.store_story import story
@@ -124,28 +118,6 @@ def store(request, tmp_path):
 @pytest.fixture(params=[1, 2])
 def history(request, store):
     return History(1 if isinstance(store, SqliteStore) else 8, request.param)
-
-
-async def open_services(store, pipeline):
-    for partition in range(pipeline.partitions):
-        if isinstance(store, PassingRedisStore):
-            store.expect(partition, 0)
-        projector = Projector(pipeline.log, store, partition)
-        while await projector.step():
-            pass
-    ports = Ports(**dict.fromkeys(field.name for field in fields(Ports)))
-    return Services(replace(ports, queries=StoreQueries(store, pipeline.partitions)))
-
-
-async def read_all(services, operation, **arguments):
-    context = Context(Principal("acme", "token/dashboard", None, frozenset(["program"])))
-    items, after = [], None
-    while True:
-        page = json.loads(dump_result(await services.call(context, operation, {**arguments, "after": after})))
-        assert len(page["items"]) <= arguments["limit"]
-        items, after = items + page["items"], page["next"]
-        if after is None:
-            return items
 
 
 @story

@@ -100,6 +100,13 @@ def _query_events_by_type(story):
     return [event for event in story.memory.events(type="noted") if event.user == story.user]
 
 
+def _query_events_by_content(story):
+    """Find every event through a condition, in the sessions that the list of all users' sessions has."""
+    sessions = story.memory.sessions(where={"user": story.user})
+    where = {"type": {"$ne": "absent"}}
+    return [story.me.session(session.name).events(where=where, order="newest")[::-1] for session in sessions]
+
+
 def _follow_events(story):
     return story.store.follower.catch_up().list_events(story.user)
 
@@ -135,6 +142,7 @@ READERS = {
     "events": Reader(View.EVENTS, _read_events, after=_RECORDING),
     "events by user": Reader(View.EVENTS, lambda story: story.me.events(), after=_RECORDING, agrees_with="events"),
     "events by type": Reader(View.EVENTS, _query_events_by_type, after=_RECORDING, agrees_with="events"),
+    "events by content": Reader(View.EVENTS, _query_events_by_content, after=_RECORDING, agrees_with="events"),
     "feed's copy": Reader(View.EVENTS, _follow_events, after=_RECORDING, agrees_with="events"),
     "export": Reader(View.STORE, Story.export_records),
     "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
