@@ -30,6 +30,7 @@ RELEASES = [
     "dd67c91a",
     "5c20a730",
     "e61095e3",
+    "d5fd0ebc",
 ]
 
 
