@@ -474,9 +474,8 @@ def test_restore_does_not_bring_back_data_erased_after_the_backup(site, terminal
 
 def test_log_can_be_moved_to_a_different_partition_count(site, terminal):
     with Page("kafka/scaling.md", end="## Views on disk") as page:
-        status = "mnemolog projections status"
-        live = "version … is live\npartition 0: projected up to … of …, 0 behind\n…\n"
-        until(lambda: matches(live, terminal.type(status)), pause=0.5)
+        status = page.take("projections status")
+        until(lambda: status.is_shown(terminal.type(status.code)), pause=0.5)
         assert '\nmnemolog_store_used_ratio{resource="memory"} ' in fetch(httpx.URL(site.url).port, "/metrics")
         check_settings(page.take("FULL_PERCENT"))
 
@@ -487,7 +486,7 @@ def test_log_can_be_moved_to_a_different_partition_count(site, terminal):
         terminal.run(page.take("export MNEMOLOG_TOPIC_PREFIX", new))
         terminal.start(page.take("worker projector").code)
         caught_up = "…partition 0: projected up to …, 0 behind\n"
-        until(lambda: matches(caught_up, terminal.attempt(status)[1]), pause=1, timeout=240)
+        until(lambda: matches(caught_up, terminal.attempt(status.code)[1]), pause=1, timeout=240)
         terminal.run(page.take("audit verify"))
 
 
