@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.simulation, pytest.mark.timeout(900)]
 ROOT = Path(__file__).parents[2]
 
 NEED_REAL_LIMITS = (
+    "tests/contract/test_store_redis.py::test_a_message_of_100_characters",
     "tests/unit/service/audit/test_feed_costs.py",
     "tests/unit/service/erasure/test_erasure.py::test_a_tenant_is_erased_in_steps",
     "tests/unit/service/spaces/test_busy_users.py",
@@ -31,11 +32,11 @@ NEED_REAL_LIMITS = (
 
 @pytest.fixture
 def run_with_small_limits(tmp_path):
-    def run(*tests):
+    def run(*tests, keywords=""):
         plugin = ["-m", "pytest", "-p", "tests.support.small_limits"]
         skipped = [f"--deselect={test}" for test in NEED_REAL_LIMITS]
         options = ["-q", "--tb=short", "--maxfail=3", "-m", "not slow", f"--basetemp={tmp_path / 'run'}", *skipped]
-        command = [sys.executable, *plugin, *options, *(f"tests/{test}" for test in tests)]
+        command = [sys.executable, *plugin, *options, "-k", keywords, *(f"tests/{test}" for test in tests)]
         result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
         if result.returncode:
             advice = (
@@ -84,6 +85,19 @@ def test_guarantee_5_queries_exports_and_backups_work_across_pages(run_with_smal
         "unit/client/importer/test_importer.py",
         "unit/cli/test_backup.py",
         "unit/cli/test_restore.py",
+    )
+
+
+def test_guarantee_6_the_stores_and_a_repair_work_across_pages(run_with_small_limits):
+    run_with_small_limits(
+        "contract/test_store.py",
+        "contract/test_store_redis.py",
+        "contract/test_log.py",
+        "contract/test_usage.py",
+        "unit/folder/repair/test_repair_command.py",
+        "unit/folder/test_views.py",
+        "unit/projections/vectors/test_reindexing.py",
+        keywords="not (kafka or secured or cluster or any_)",  # These start more servers, or play random histories.
     )
 
 

@@ -6,6 +6,7 @@ from functools import cache
 
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord
 from tests.support import sample_commands
+from tests.support.logs import read_facts
 from tests.support.pipeline import Pipeline
 from tests.support.simulation import invariants
 
@@ -33,7 +34,7 @@ class Workload:
 
     async def check(self, log):
         """Assert that the results match those of the uninterrupted run."""
-        records = await invariants.read(log)
+        records = await read_facts(log)
         invariants.sound(records, whole=False)
         assert _compact(records) == self.facts
         assert {command: (await log.outcome(0, command)).value for command in self.outcomes} == self.outcomes

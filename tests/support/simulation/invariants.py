@@ -23,16 +23,6 @@ from tests.support.doubles.store import MemoryStore
 Dump = tuple[dict[str, Any], dict[tuple[str, str], tuple[str, int]]]
 
 
-async def read(log: Log, partition: int = 0) -> list[FactRecord]:
-    """Return every record of a partition's facts."""
-    records: list[FactRecord] = []
-    at = 0
-    while page := await log.facts(partition, at, 5_000):
-        records.extend(page)
-        at = page[-1].offset + 1
-    return records
-
-
 def facts_of(records: Sequence[FactRecord]) -> list[Fact]:
     """Return the facts in these records that have not been erased."""
     last = {r.key: r.value for r in records}

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
+from tests.support.logs import read_facts
 from tests.support.simulation import invariants
 
 
@@ -17,7 +18,7 @@ def check_folder(data: Path) -> None:
         folder = FolderFiles(data)
         log = folder.log()
         store = SqliteStore(folder.connection)
-        records = await invariants.read(log)
+        records = await read_facts(log)
         invariants.sound(records, whole=not any(r.value is None for r in records))
         rows, places = invariants.dump(await invariants.rebuilt(log))
         live = invariants.dump(store)

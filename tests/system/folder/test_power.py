@@ -34,6 +34,7 @@ from mnemolog.workers.log import sqlite
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.support.crashes.disk import Flushes, record_flushes
+from tests.support.logs import read_facts
 from tests.support.simulation import invariants
 
 pytestmark = pytest.mark.system
@@ -194,13 +195,13 @@ async def judge(dice: random.Random, copy: Path, promised: Committed) -> None:
     facts, outcomes = await machine.said()
     assert facts[: len(promised.facts)] == promised.facts
     assert outcomes[: len(promised.outcomes)] == promised.outcomes
-    invariants.sound(await invariants.read(machine.log), whole=True)
+    invariants.sound(await read_facts(machine.log), whole=True)
     await machine.log.append(0, [command(dice)])
     while await machine.sequencing.step() is not None:
         pass
     while await machine.projector.step():
         pass
-    invariants.sound(await invariants.read(machine.log), whole=True)
+    invariants.sound(await read_facts(machine.log), whole=True)
     assert invariants.dump(machine.store) == invariants.dump(await invariants.rebuilt(machine.log))
     (sound,) = machine.store._db.execute("PRAGMA integrity_check").fetchone()
     assert sound == "ok"

@@ -18,6 +18,7 @@ from mnemolog.folder.log_loop import LogLoop
 from mnemolog.server import data_folder as folders
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support import sample_commands
+from tests.support.logs import read_facts
 from tests.support.simulation import invariants
 
 pytestmark = pytest.mark.unit
@@ -51,7 +52,7 @@ def test_guarantee_4_setting_the_clock_back_an_hour_loses_no_data_and_keeps_the_
         assert isinstance(lost.result, Rejected)
         assert lost.result.reason is Reason.STALE_EVENT
         log = FolderFiles(data).log()
-        invariants.sound(await invariants.read(log), whole=True)
+        invariants.sound(await read_facts(log), whole=True)
         await log.close()
 
     asyncio.run(story())
