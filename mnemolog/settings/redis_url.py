@@ -1,0 +1,86 @@
+"""Check and mask `MNEMOLOG_REDIS`. No message quotes the URL, because a misplaced password could be in any part."""
+
+from __future__ import annotations
+
+import re
+from importlib.util import find_spec
+from urllib.parse import SplitResult, parse_qs, unquote_plus, urlsplit
+
+_EXPECTED = "MNEMOLOG_REDIS must be a Redis URL, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
+_ENCODING_ADVICE = (
+    "If its password contains any of / ? # & [ ] or a non-ASCII character, percent-encode the password, or move it to"
+    " MNEMOLOG_REDIS_PASSWORD"
+)
+_OPTION = re.compile(r"(?P<name>[^&=]*)=[^&]*(?:&[^&=]*(?=&|$))*")
+"""Matches an option, with any following pieces that have no value. Those may be the rest of a password with an `&`."""
+
+
+def explain_unusable(text: str) -> str:
+    """Return why no connection could be made with this URL, or "" if one could."""
+    if not text.startswith(("redis://", "rediss://", "unix://")):
+        return _EXPECTED
+    cause = _find_cause(text)
+    advice = f". {_ENCODING_ADVICE}" if "@" in text or "password=" in text else ""
+    return cause and f"{_EXPECTED}, but {cause}{advice}"
+
+
+def _find_cause(text: str) -> str:
+    try:
+        url = urlsplit(text)
+    except ValueError:
+        return "its host or password contains a character that is not allowed there"
+    if _has_cut_password(url):
+        return "a character in its password ends the host too early"
+    if not _has_valid_port(url):
+        return "its port is not a number from 1 to 65535"
+    if url.scheme == "unix" and not url.path and "path" not in parse_qs(url.query):
+        return "it has no socket path, which needs a third slash, as in unix:///run/redis.sock"
+    if url.query and not _has_valid_options(text):
+        return "an option after the ? is unknown, or has an invalid value"
+    return ""
+
+
+def _has_cut_password(url: SplitResult) -> bool:
+    """Return whether the `@` that should end the password comes after the place where the parser ends the host.
+
+    An `@` is valid in a socket's path, in an option's value, and in a comment after the database number.
+    """
+    lacks_port = url.netloc.endswith(":")
+    if url.scheme == "unix":
+        return ":" in url.netloc and "@" not in url.netloc and "@" in url.path + url.query + url.fragment
+    option_names = "".join(option.partition("=")[0] for option in url.query.split("&"))
+    return "@" in url.path + option_names or ("@" in url.fragment and (lacks_port or not (url.path or url.query)))
+
+
+def _has_valid_port(url: SplitResult) -> bool:
+    try:
+        return url.port != 0
+    except ValueError:
+        return False
+
+
+def _has_valid_options(text: str) -> bool:
+    """Return whether redis-py accepts the URL's options. It only checks their names when it creates a connection."""
+    if find_spec("redis") is None:
+        return True
+    from redis.asyncio import BlockingConnectionPool
+
+    try:
+        BlockingConnectionPool.from_url(text).make_connection()  # type: ignore[no-untyped-call]  # It does not connect.
+    except (TypeError, ValueError):
+        return False
+    return True
+
+
+def mask_password(text: str) -> str:
+    """Return a usable URL without its password, which may contain spaces, commas and further `@` signs."""
+    url = urlsplit(text)
+    login, at, host = url.netloc.rpartition("@")
+    user, colon, _ = login.partition(":")
+    # Without a colon, Redis takes the login for a user name, but people often put a password there.
+    masked_login = f"{user}:***@" if colon else "***@" if at else ""
+
+    query = _OPTION.sub(
+        lambda option: f"{option['name']}=***" if unquote_plus(option["name"]) == "password" else option[0], url.query
+    )
+    return f"{url.scheme}://{masked_login}{host}{url.path}{query and '?' + query}{url.fragment and '#***'}"

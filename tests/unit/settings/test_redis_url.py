@@ -1,0 +1,76 @@
+"""A Redis URL is either refused with the cause, or shown without its password."""
+
+import pytest
+from redis.asyncio.connection import parse_url
+
+pytestmark = pytest.mark.unit
+FORMS = [
+    "redis://:{}@cache.example:6379/0",
+    "rediss://app:{}@cache.example",
+    "redis://cache.example/0?db=1&password={}",
+    "unix://:{}@/run/redis.sock",
+]
+PASSWORDS = [pattern.format(sign) for sign in "/?#&@:,[] %=\\'ü℀" for pattern in ("{}Qx7Zw9", "Qx7{}Zw9", "4711{}Zw9")]
+
+
+@pytest.fixture
+def show(run, monkeypatch):
+    def show(url):
+        monkeypatch.setenv("MNEMOLOG_REDIS", url)
+        said = run("config", "show", "--json")
+        return said.code, said.out + said.err
+
+    return show
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_it(show, form):
+    for password in PASSWORDS:
+        url = form.format(password)
+        code, output = show(url)
+        assert not [part for part in ("Qx7", "Zw9", "4711") if part in output], url
+
+        try:
+            is_understood = parse_url(url).get("password") == password
+        except ValueError:
+            is_understood = False
+        if is_understood:
+            assert code == 0, url
+        elif "?" not in form:  # A password in the query may be cut short without making the URL invalid.
+            assert (code, "MNEMOLOG_REDIS_PASSWORD" in output) == (2, True), url
+
+
+@pytest.mark.parametrize(
+    ("url", "shown"),
+    [
+        ("redis://:a%2Fb@[::1]:6379/0", "redis://:***@[::1]:6379/0"),
+        ("redis://secret@cache", "redis://***@cache"),
+        ("redis://cache:6379/0?password=p@ss/word&client_name=a@b", "0?password=***&client_name=a@b"),
+        ("redis://cache?pass%77ord=secret", "redis://cache?pass%77ord=***"),
+        ("redis://cache/0?socket_keepalive=true&max_connections=4", "0?socket_keepalive=true&max_connections=4"),
+        ("redis://cache:6379/0#ops@example.org", "redis://cache:6379/0#***"),
+        ("redis://:6379", "redis://:6379"),
+        ("unix:///run/redis@main.sock?db=2", "unix:///run/redis@main.sock?db=2"),
+        ("unix://:secret@/run/redis@main.sock", "unix://:***@/run/redis@main.sock"),
+    ],
+)
+def test_an_unusual_url_that_works_is_accepted(show, url, shown):
+    code, output = show(url)
+    assert code == 0
+    assert shown in output
+
+
+@pytest.mark.parametrize(
+    ("url", "cause"),
+    [
+        ("redis://:/secret@cache:6379/0", "ends the host too early"),
+        ("redis://cache:secret/0", "its port"),
+        ("redis://cache/0?db=secret", "an option"),
+        ("redis://cache/0?Password=secret", "an option"),
+        ("unix://secret.sock", "third slash"),
+        ("cache:6380,password=secret", "must be a Redis URL"),
+    ],
+)
+def test_a_url_that_cannot_work_is_refused_with_the_cause(show, url, cause):
+    code, output = show(url)
+    assert (code, cause in output, "secret" in output) == (2, True, False)
