@@ -28,6 +28,8 @@ GONE = "gone"
 REQUEST = "request"
 MESSAGE_CHECKPOINTS = "message_checkpoints"
 """A collection metadata flag. If set, a partition without a message checkpoint is embedded from the beginning."""
+REQUEST_IDS = 10_000
+"""The maximum number of ids in a request. They take 390 kB, which is within a proxy's usual limit."""
 _ORDERING = models.WriteOrdering.MEDIUM
 """`STRONG` ordering would keep using a shard's leader even while that node is down."""
 _OLDEST_VERSION = (1, 17)
@@ -39,6 +41,10 @@ _VACUUM = models.OptimizersConfigDiff(deleted_threshold=0.01, vacuum_min_vector_
 
 class CollectionMissing(Unavailable):
     """The collection does not exist."""
+
+
+class RequestTooLarge(Unavailable):
+    """A proxy has refused a request because of its size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +107,9 @@ def translate_errors() -> Iterator[None]:
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
             message = f"Qdrant rejected the API key; MNEMOLOG_QDRANT_KEY must be a key with write access: {detail}"
             raise Unavailable(message) from error
+        if error.status_code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+            message = "a proxy in front of Qdrant refused a request as too large (413); let it pass bodies of 1 MiB"
+            raise RequestTooLarge(message) from error
         message = f"Qdrant returned {error.status_code}: {detail}"
         raise Unavailable(message) from error
     except ResponseHandlingException as error:
@@ -160,9 +169,15 @@ def _is_full(error: UnexpectedResponse) -> bool:
 
 async def delete(client: AsyncQdrantClient, collection: Collection, points: Sequence[str] | models.Filter) -> None:
     """Delete points by their ids or by a filter, and wait until that is applied. Raises Unavailable."""
-    selector = points if isinstance(points, models.Filter) else models.PointIdsList(points=list(points))
+    selectors = [points] if isinstance(points, models.Filter) else split_ids(points)
     with translate_errors():
-        require_completed(await client.delete(collection.name, selector, wait=True, ordering=_ORDERING))
+        for selector in selectors:
+            require_completed(await client.delete(collection.name, selector, wait=True, ordering=_ORDERING))
+
+
+def split_ids(identifiers: Sequence[str]) -> list[list[models.ExtendedPointId]]:
+    """Split ids into lists that each fit in a request."""
+    return [list(identifiers[start : start + REQUEST_IDS]) for start in range(0, len(identifiers), REQUEST_IDS)]
 
 
 async def explain_single_copy(client: AsyncQdrantClient, collection: Collection) -> str:
