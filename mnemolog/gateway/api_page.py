@@ -230,7 +230,7 @@ details td:first-child {{ width: 40% }}
 <nav><a href="#Index">Index</a> {tags}</nav>
 <h1>{title}</h1>
 {about}
-<p>This page is made from <a href="/openapi.json">openapi.json</a>, from which tools generate clients.</p>
+<p>This page is made from <a href="openapi.json">openapi.json</a>, from which tools generate clients.</p>
 <h2 id="Index">Index</h2>
 {index}
 {sections}

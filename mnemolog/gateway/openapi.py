@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from mnemolog.api import TENANT_HEADER, USER_HEADER, USER_PREFIX
+from mnemolog.api import NAME_HEADER, TENANT_HEADER, USER_HEADER, USER_PREFIX
 from mnemolog.gateway.datarobot.formats import Detail
 from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
 from mnemolog.gateway.openapi_examples import EXAMPLES
@@ -26,6 +26,9 @@ and other users' ids get 404.
 To guard against the wrong token, send the tenant that you expect in the header `{TENANT_HEADER.title()}`, \
 percent-encoded. With another tenant's credential, the request is rejected as invalid. \
 The response names the credential's tenant in the same header.
+
+A proxy may rewrite a name in a path, for example by merging its slashes. To make such a request fail, repeat the \
+percent-encoded name in the header `{NAME_HEADER.title()}`.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}

@@ -13,6 +13,8 @@ export class ApiError extends Error {
   }
 }
 
+const NAME_IN_PATH = /^(?:people|sessions|conversations)\/([^/]+)/;
+
 /** Send a request; `query` has its parameters, `body` is sent as JSON, `key` makes a repeat safe. Throws ApiError. */
 export async function request(path, { method = "GET", query = {}, body, key } = {}) {
   const url = new URL(path, BASE);
@@ -20,6 +22,10 @@ export async function request(path, { method = "GET", query = {}, body, key } = 
     if (value !== null && value !== undefined) url.searchParams.set(name, value);
   const headers = { "X-Console": "1", ...(body === undefined ? {} : { "Content-Type": "application/json" }) };
   if (key) headers["Idempotency-Key"] = key;
+  const name = NAME_IN_PATH.exec(path)?.[1];
+  if (name === "." || name === "..")
+    throw new ApiError(400, `A browser cannot send the name “${name}”. Use the command line instead.`);
+  if (name) headers["Mnemolog-Name"] = name; // The server refuses the request if a proxy has changed the name in the path.
   let response;
   try {
     response = await fetch(url, {

@@ -24,7 +24,7 @@ const readPending = () => {
 
 /** Go to the identity provider. The place to return to stays in this tab: nobody else learns whom it names. */
 export async function goToIssuer() {
-  const { url } = await request("session/issuer", {
+  const { url } = await request("issuer", {
     method: "POST",
     body: { page: new URL("../../../console", import.meta.url).href },
   });

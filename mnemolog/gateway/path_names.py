@@ -1,0 +1,77 @@
+"""Match names in paths, such as the user in `/people/{user}/hold`, so that a request never reaches another name.
+
+A name may contain any character, which causes two problems:
+
+1. Routes are matched after decoding, so `/people/ops%2Fhold` looks like the hold of the user `ops`.
+2. Proxies may decode the path, merge its slashes and resolve its dots. Clients therefore repeat the name in the
+   `Mnemolog-Name` header, and a request fails if the two differ.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from urllib.parse import unquote
+
+from starlette.convertors import Convertor, register_url_convertor
+from starlette.datastructures import Headers
+from starlette.requests import Request
+from starlette.routing import Match, Route
+from starlette.types import ASGIApp, Scope
+
+from mnemolog.api import NAME_HEADER
+from mnemolog.service.errors import invalid
+
+_PLACEHOLDER = re.compile("{(name|user)}")
+
+
+class _Name(Convertor[str]):
+    """Matches a caller-chosen name, including line breaks. Starlette's `path` would drop a trailing one."""
+
+    regex = r"[\s\S]*"
+
+    def convert(self, value: str) -> str:
+        return value
+
+    def to_string(self, value: str) -> str:
+        return value
+
+
+register_url_convertor("name", _Name())
+
+
+def make_route(path: str, endpoint: ASGIApp, methods: Sequence[str]) -> Route:
+    """Return the route for a path template, in which `{user}` and `{name}` match any text."""
+    route_type = _RouteBelowUser if "{user}/" in path else Route
+    return route_type(_PLACEHOLDER.sub(r"{\1:name}", path), endpoint, methods=list(methods))
+
+
+class _RouteBelowUser(Route):
+    """A route such as `/people/{user}/hold`, which does not match if its last segment is a part of the user's name."""
+
+    def matches(self, scope: Scope) -> tuple[Match, Scope]:
+        match, child_scope = super().matches(scope)
+        if match is Match.NONE:
+            return match, child_scope
+
+        raw_segment = (scope.get("raw_path") or b"").partition(b"?")[0].rpartition(b"/")[2]
+        whole_name = f"{child_scope['path_params']['user']}/{self.path.rpartition('/')[2]}"
+        if b"%2f" in raw_segment.lower() or _read_name(Headers(scope=scope)) == whole_name:
+            return Match.NONE, {}
+        return match, child_scope
+
+
+def confirm_name(request: Request) -> None:
+    """Raise ServiceError if the request has a `Mnemolog-Name`, but its path contains another name or none."""
+    name = _read_name(request.headers)
+    if name is not None and name != request.path_params.get("user", request.path_params.get("name")):
+        detail = (
+            "differs from the name in the path, so nothing was done. A proxy has probably rewritten the path;"
+            " make it forward paths unchanged, as in docs/operate/server.md"
+        )
+        raise invalid(detail, "header", "Mnemolog-Name")
+
+
+def _read_name(headers: Headers) -> str | None:
+    encoded = headers.get(NAME_HEADER)
+    return None if encoded is None else unquote(encoded.encode("latin-1"))
