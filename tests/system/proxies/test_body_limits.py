@@ -3,6 +3,7 @@
 import asyncio
 import random
 import uuid
+from itertools import pairwise
 
 import pytest
 
@@ -62,13 +63,18 @@ def test_a_publishers_requests_for_late_outcomes_pass(proxy, monkeypatch):
 
 
 def test_a_publisher_halves_its_batches_for_a_proxy_with_a_lower_limit(url, monkeypatch):
-    post, posts = over_http.ServerConnection.post, []
-    monkeypatch.setattr(over_http, "_LINGER_SECONDS", 0.2)  # Let the batches fill up, however slow this thread is.
-    monkeypatch.setattr(over_http.ServerConnection, "post", lambda *a, **k: posts.append(None) or post(*a, **k))
+    post, sizes = over_http.ServerConnection.post, []
+
+    def record_size(connection, body, *arguments, **options):
+        sizes.append(len(body))
+        return post(connection, body, *arguments, **options)
+
+    monkeypatch.setattr(over_http.ServerConnection, "post", record_size)
     with proxy_with_defaults(url, "client_max_body_size 200k;") as proxy:
         publish_events(proxy, 1_000)
-        assert 413 in proxy.list_statuses()
-    assert len(posts) < 200
+    refused_and_next = [(size, following) for size, following in pairwise(sizes) if size > 200 << 10]
+    assert refused_and_next
+    assert all(0.4 < following / size < 0.6 for size, following in refused_and_next)
 
 
 def test_memories_that_add_up_to_the_limit_pass(proxy):
