@@ -4,11 +4,8 @@ import asyncio
 import contextlib
 import json
 import re
-import socket
-import socketserver
 import subprocess
 import sys
-import threading
 import uuid
 from dataclasses import replace
 
@@ -26,6 +23,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer.replay import read_inbox_positions
 from tests.support import qdrants, sample_commands
 from tests.support.publishing import inbox_event
+from tests.support.system.balancer import start_balancer
 from tests.support.system.reading import LAST_RELEASE, unpack_release
 from tests.support.system.sequencers import envelope, everything
 from tests.support.system.stack import Stack
@@ -89,25 +87,6 @@ with Memory(url) as memory, Publisher(servers, inbox=True, **names) as publisher
             break
 """
 """Since 0.5.0: turns over HTTP that delete a memory of their own context, and published turns. None is late."""
-
-
-class Balancer(socketserver.ThreadingTCPServer):
-    """Sends each new connection to the gateway on `port`."""
-
-    daemon_threads = True
-    port = 0
-
-    def finish_request(self, request, _):
-        def pump(source, target):
-            with contextlib.suppress(OSError):
-                while chunk := source.recv(65_536):
-                    target.sendall(chunk)
-            with contextlib.suppress(OSError):
-                target.shutdown(socket.SHUT_RDWR)
-
-        with socket.create_connection(("127.0.0.1", self.port)) as gateway:
-            threading.Thread(target=pump, args=(request, gateway), daemon=True).start()
-            pump(gateway, request)
 
 
 async def append_newer_command(cluster):
@@ -199,14 +178,6 @@ def start_agent(stack, url, old, commit):
         check_late_reply(cluster, url, undo, commit)
 
     return check
-
-
-def start_balancer(stack, port):
-    balancer = stack.enter_context(Balancer(("127.0.0.1", 0), None))
-    balancer.port = port
-    threading.Thread(target=balancer.serve_forever, daemon=True).start()
-    stack.callback(balancer.shutdown)
-    return balancer
 
 
 def list_stored(url):
