@@ -2,13 +2,15 @@
 
 import asyncio
 import random
+import threading
 import uuid
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 
 from mnemolog import Memory, SessionEvent
-from mnemolog.client import TooLarge
+from mnemolog.client import TooLarge, publishing
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
@@ -36,18 +38,33 @@ def proxy(url):
 
 
 def publish_events(proxy, count):
-    """Publish events whose sizes vary, so that some batches end just below the publisher's own limit."""
-    sizes = random.Random(1)
-    bodies = ({"text": "x" * sizes.randint(1_500, 2_500)} for _ in range(count))
-    with Memory(proxy.url) as memory, memory.publisher() as publisher:
+    """Publish a backlog of events, and return the size of each request.
+
+    The events' sizes vary, so that some batches end just below the publisher's own limit.
+    """
+    lengths = random.Random(1)
+    bodies = ({"text": "x" * lengths.randint(1_500, 2_500)} for _ in range(count))
+    post, is_queued, sizes = publishing._ClientConnection.post, threading.Event(), []
+
+    def post_once_queued(connection, body, *arguments, **options):
+        is_queued.wait(90)  # Otherwise, the size of a batch would depend on how fast this machine queues events.
+        sizes.append(len(body))
+        return post(connection, body, *arguments, **options)
+
+    with (
+        patch.object(publishing._ClientConnection, "post", post_once_queued),
+        Memory(proxy.url) as memory,
+        memory.publisher() as publisher,
+    ):
         receipts = [publisher.publish(SessionEvent(user="kim", session="run", type="step", body=one)) for one in bodies]
+        is_queued.set()
         outcomes = publisher.outcomes(receipts, 240)
     assert all(isinstance(outcome.result, Accepted) for outcome in outcomes)
+    return sizes
 
 
 def test_a_publishers_batches_pass(proxy):
-    publish_events(proxy, 5_000)
-    assert 413 not in proxy.list_statuses()
+    assert 0.99 * MIB < max(publish_events(proxy, 5_000)) <= MIB
 
 
 def test_a_publishers_requests_for_late_outcomes_pass(proxy, monkeypatch):
@@ -62,16 +79,9 @@ def test_a_publishers_requests_for_late_outcomes_pass(proxy, monkeypatch):
     assert 413 not in proxy.list_statuses()
 
 
-def test_a_publisher_halves_its_batches_for_a_proxy_with_a_lower_limit(url, monkeypatch):
-    post, sizes = over_http.ServerConnection.post, []
-
-    def record_size(connection, body, *arguments, **options):
-        sizes.append(len(body))
-        return post(connection, body, *arguments, **options)
-
-    monkeypatch.setattr(over_http.ServerConnection, "post", record_size)
+def test_a_publisher_halves_its_batches_for_a_proxy_with_a_lower_limit(url):
     with proxy_with_defaults(url, "client_max_body_size 200k;") as proxy:
-        publish_events(proxy, 1_000)
+        sizes = publish_events(proxy, 1_000)
     refused_and_next = [(size, following) for size, following in pairwise(sizes) if size > 200 << 10]
     assert refused_and_next
     assert all(0.4 < following / size < 0.6 for size, following in refused_and_next)
