@@ -67,7 +67,7 @@ class FailoverManager(KafkaConnectionManager):  # type: ignore[misc] # kafka-pyt
     async def _fetch_metadata(self) -> Any:
         """Ask one broker after another, and return the first response. Raises the last error if all requests fail."""
         first_response = Future()
-        requests = []
+        requests: list[Future] = []
 
         def accept(broker: int, response: Any) -> None:
             if not first_response.is_done:

@@ -11,8 +11,10 @@ import math
 import time
 from collections.abc import Collection, Mapping
 
-CHECK_SECONDS = 5.0
-"""How often a process asks its brokers for the list of brokers."""
+CHECK_SECONDS = 4.0
+"""How often a process asks a broker for the list of brokers."""
+TAKEOVER_SECONDS = 16.0
+"""How long a client may fail to make its checks before another one takes over."""
 _VALID_SECONDS = 30.0
 """How long a check's result is used. A process without open clients makes no checks, and must not rely on old ones."""
 
@@ -27,6 +29,7 @@ class LiveBrokers:
         self._live: frozenset[int] = frozenset()
         self._valid_until = -math.inf
         self._silent_until: dict[int, float] = {}
+        self._responded_at: dict[int, float] = {}
         self._checker: object = None
         self._checked_at = -math.inf
 
@@ -43,9 +46,22 @@ class LiveBrokers:
         """Return whether a broker has recently failed to respond to this process, so that others should go first."""
         return time.monotonic() < self._silent_until.get(broker, -math.inf)
 
-    def record_response(self, broker: int, *, has_responded: bool) -> None:
-        """Record whether a broker has responded to a question or a connection attempt."""
-        self._silent_until[broker] = -math.inf if has_responded else time.monotonic() + _VALID_SECONDS
+    def has_responded(self, broker: int, seconds: float) -> bool:
+        """Return whether a broker has responded to this process within so many seconds, and not failed since."""
+        return not self.is_silent(broker) and time.monotonic() - self._responded_at.get(broker, -math.inf) < seconds
+
+    def is_unchanged(self, listed: Collection[int]) -> bool:
+        """Return whether a list of brokers is the one that the last check found."""
+        return self._live == frozenset(listed)
+
+    def record_response(self, broker: int) -> None:
+        """Record that a broker has responded to a request."""
+        self._responded_at[broker] = time.monotonic()
+        self._silent_until.pop(broker, None)
+
+    def record_silence(self, broker: int) -> None:
+        """Record that a connection attempt or a request has failed."""
+        self._silent_until[broker] = time.monotonic() + _VALID_SECONDS
 
     def list_addresses(self, configured: Collection[str]) -> list[str]:
         """Return the configured addresses and those of the discovered brokers, without the replaced brokers."""
@@ -78,7 +94,7 @@ class LiveBrokers:
     def start_check(self, client: object) -> bool:
         """Return whether a client should make the next check. One client makes them all, for as long as it is open."""
         now = time.monotonic()
-        if self._checker not in (None, client) and now - self._checked_at < 3 * CHECK_SECONDS:
+        if self._checker not in (None, client) and now - self._checked_at < TAKEOVER_SECONDS:
             return False
         self._checker, self._checked_at = client, now
         return self.has_several

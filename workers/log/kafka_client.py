@@ -2,8 +2,8 @@
 
 1. It sends nothing to a replaced broker (`kafka_brokers`). aiokafka then treats that broker as down, and asks the
    others for the new leaders and coordinators.
-2. One client per process looks for replaced brokers every few seconds. It asks two brokers, and about no topic, so the
-   cost does not grow with the cluster or with the number of clients.
+2. One client per process looks for replaced brokers every few seconds. It asks two brokers in turn, and about no topic,
+   so the cost does not grow with the cluster or with the number of clients.
 3. Fetches use at most version 10, which only a leader answers. With version 11, a reader would stay on a former leader,
    which learns of each commit up to half a second late.
 4. A connection attempt to a silent broker does not delay the connections to other brokers.
@@ -13,10 +13,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import nullcontext
 from typing import Any, TypeAlias
 
@@ -29,7 +30,7 @@ from aiokafka.errors import KafkaError
 from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
-from mnemolog.workers.log.kafka_brokers import CHECK_SECONDS, LiveBrokers
+from mnemolog.workers.log.kafka_brokers import CHECK_SECONDS, TAKEOVER_SECONDS, LiveBrokers
 
 KafkaClient: TypeAlias = AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient
 _LAST_LEADER_ONLY_FETCH = 10
@@ -37,7 +38,7 @@ _LEADER_ONLY_FETCHES = tuple(fetch for fetch in FetchRequest._CLASSES if fetch.A
 _QUESTIONS = "questions"
 """The connection group for `ask`. A broker answers in order, so a question must not queue behind a long poll."""
 _ANSWER_SECONDS = 4.0
-_TURN_SECONDS = 60.0
+_PAIR_SECONDS = 60.0
 """How long the checks stay with the same two brokers, which saves connections in a large cluster."""
 
 
@@ -60,16 +61,17 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
 
     async def ask(self, broker: int, request: object) -> Any:
         """Return a broker's response to a request that needs no waiting, or None if the broker does not respond."""
-        response = None
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
-                response = await self.send(broker, request, group=_QUESTIONS)
+                return await self.send(broker, request, group=_QUESTIONS)
         except (KafkaError, TimeoutError):
+            self.brokers.record_silence(broker)
             if connection := self._conns.get((broker, _QUESTIONS)):
                 connection.close(CloseReason.SHUTDOWN)  # Later questions would queue behind this one.
-        finally:  # A question is cancelled if another broker was faster, so that counts as silence too.
-            self.brokers.record_response(broker, has_responded=response is not None)
-        return response
+            return None
+        except asyncio.CancelledError:  # Another broker was faster, so ask that one first next time.
+            self.brokers.record_silence(broker)
+            raise
 
     async def fetch_view(self, broker: int, topics: Collection[str] = ()) -> ClusterMetadata | None:
         """Return the brokers and topics as one broker sees them, or None if that broker does not respond."""
@@ -95,9 +97,7 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
 
     async def fetch_two_views(self, topics: Collection[str] = ()) -> dict[int, ClusterMetadata]:
         """Return the views of two live brokers, if that many respond. One is not enough, because it may be replaced."""
-        brokers = sorted(list_brokers(self.cluster))
-        random.Random(f"{id(self)} {time.monotonic() // _TURN_SECONDS}").shuffle(brokers)  # noqa: S311 -- spreads load
-        chosen = self.rank_brokers(brokers)[:2]
+        chosen = self._choose_two()
         views = await asyncio.gather(*(self.fetch_view(broker, topics) for broker in chosen))
         return {broker: view for broker, view in zip(chosen, views, strict=True) if view}
 
@@ -108,11 +108,13 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
         await super().bootstrap()
         self.brokers.record_addresses(list_brokers(self.cluster))
 
-    def send(self, node_id: int, request: object, **options: Any) -> Awaitable[Any]:
+    async def send(self, node_id: int, request: object, **options: Any) -> Any:
         """Send a request. A fetch goes to the leader, unless the caller's options name a rack to read from (rule 3)."""
         if isinstance(request, FetchRequest) and not request._rack_id:  # noqa: SLF001 -- no public API
             request._CLASSES = _LEADER_ONLY_FETCHES  # noqa: SLF001 -- the versions to choose from
-        return super().send(node_id, request, **options)  # type: ignore[no-any-return]
+        response = await super().send(node_id, request, **options)
+        self.brokers.record_response(node_id)
+        return response
 
     def get_random_node(self) -> int | None:
         """Return a live broker, and if possible one that has not been silent."""
@@ -129,7 +131,8 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
             return connection
         async with self._connecting[node_id, group]:
             connection = await super()._get_conn(node_id, group=group, **options)
-        self.brokers.record_response(node_id, has_responded=connection is not None)
+        if connection is None:
+            self.brokers.record_silence(node_id)
         return connection
 
     async def _metadata_update(self, cluster_metadata: ClusterMetadata, topics: Iterable[str] | None) -> bool:
@@ -152,11 +155,27 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
             checking.cancel()
             await asyncio.wait([checking])
 
+    # ---- looking for replaced brokers --------------------------------------------------------------------------------
+
     async def _keep_checking(self) -> None:
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            if self.brokers.start_check(self):
-                self.compare_views(await self.fetch_two_views())
+        await asyncio.sleep(CHECK_SECONDS)  # Most clients of a request or a command have closed by then.
+        for turn in itertools.count():
+            if is_checker := self.brokers.start_check(self):
+                await self._check(turn)
+            await asyncio.sleep(CHECK_SECONDS if is_checker else TAKEOVER_SECONDS)
+
+    async def _check(self, turn: int) -> None:
+        """Ask one of two brokers for its list. Ask both if it has news, or does not respond."""
+        chosen = self._choose_two()
+        broker = chosen[turn % len(chosen)]
+        view = await self.fetch_view(broker)
+        is_unchanged = view is not None and self.brokers.is_unchanged(list_brokers(view))
+        self.compare_views({broker: view} if is_unchanged else await self.fetch_two_views())
+
+    def _choose_two(self) -> list[int]:
+        brokers = sorted(list_brokers(self.cluster))
+        random.Random(f"{id(self)} {time.monotonic() // _PAIR_SECONDS}").shuffle(brokers)  # noqa: S311 -- spreads load
+        return self.rank_brokers(brokers)[:2]
 
     def _avoids(self, broker: int) -> bool:
         """Return whether a broker is replaced. A client that knows no other broker has to keep trying it."""

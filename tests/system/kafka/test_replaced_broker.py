@@ -426,7 +426,7 @@ async def test_a_worker_reports_the_partitions_that_need_a_broker_that_it_cannot
     site, monkeypatch, role, lost, unusable
 ):
     """After the cut, broker 1 leads the first partition of each topic, and broker 2 the second."""
-    monkeypatch.setattr(kafka_probe, "_HEALTHY_SECONDS", 0)
+    monkeypatch.setattr(kafka_probe, "_QUIET_SECONDS", 0)
     cluster = site.three.reach_directly(site.wide)
     await fetch_ranges(cluster, FACTS)
     async with aclosing(BrokerProbe(cluster, list_needs(cluster, role))) as brokers:
@@ -442,7 +442,7 @@ async def test_a_worker_reports_the_partitions_that_need_a_broker_that_it_cannot
 
 @story
 async def test_a_worker_probes_only_the_brokers_that_it_needs(site, monkeypatch):
-    monkeypatch.setattr(kafka_probe, "_HEALTHY_SECONDS", 0)
+    monkeypatch.setattr(kafka_probe, "_QUIET_SECONDS", 0)
     monkeypatch.setattr(kafka_client, "CHECK_SECONDS", 600)
     await fetch_ranges(site.healthy, FACTS)
     tried = refuse(monkeypatch, site.healthy, {2})
@@ -454,7 +454,7 @@ async def test_a_worker_probes_only_the_brokers_that_it_needs(site, monkeypatch)
 @story
 async def test_a_sequencer_also_needs_its_transaction_coordinator(site, monkeypatch):
     """Broker 1 leads every topic of these deployments, so only a coordinator can be on broker 2."""
-    monkeypatch.setattr(kafka_probe, "_HEALTHY_SECONDS", 0)
+    monkeypatch.setattr(kafka_probe, "_QUIET_SECONDS", 0)
     await fetch_ranges(site.healthy, FACTS)
     needs = list_needs(site.healthy, "sequencer")
     admin = kafka.KafkaAdminClient(bootstrap_servers=site.healthy.servers)

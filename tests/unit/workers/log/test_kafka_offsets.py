@@ -19,6 +19,7 @@ from mnemolog.workers.log.kafka_brokers import LiveBrokers
 from mnemolog.workers.log.kafka_client import get_client
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_offsets import fetch_ends, find_offsets
+from mnemolog.workers.log.kafka_patches import patch_aiokafka
 from tests.support.system.sequencers import story
 from tests.support.waiting import until_async
 
@@ -81,6 +82,7 @@ class Connection:
 @pytest.fixture
 def network(monkeypatch):
     network = Network()
+    patch_aiokafka()  # Otherwise the first `Cluster` would replace our connections.
     monkeypatch.setattr(aiokafka.client, "create_conn", network.connect)
     monkeypatch.setattr(aiokafka.client, "random", SimpleNamespace(shuffle=list.sort))
     monkeypatch.setattr(Cluster, "known", ["broker:1"])

@@ -36,6 +36,7 @@ def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: 
 def test_new_clients_bootstrap_from_all_discovered_brokers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The configured broker may be down when the next client starts."""
     monkeypatch.setattr(kafka_cluster, "_found", {})
+    named = Cluster("a.example:9092")
     brokers = [(number, host, 9092, None) for number, host in enumerate(["a.example", "b.example", "::1"])]
     connection = Mock(send=AsyncMock(return_value=MetadataResponse_v5(0, brokers, "", 0, [])))
     monkeypatch.setattr(aiokafka.client, "create_conn", AsyncMock(return_value=connection))
@@ -45,7 +46,6 @@ def test_new_clients_bootstrap_from_all_discovered_brokers(monkeypatch: pytest.M
         await admin.start()
         await admin.close()
 
-    named = Cluster("a.example:9092")
     assert named.known == ["a.example:9092"]
     asyncio.run(story())
     assert sorted(Cluster("a.example:9092").known) == ["[::1]:9092", "a.example:9092", "b.example:9092"]
