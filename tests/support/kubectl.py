@@ -1,7 +1,7 @@
 """A stand-in for `kubectl` and its cluster, whose objects are stored in a JSON file.
 
 The real kubectl, which `TEST_KUBECTL` names, builds the overlays and fills in the Go templates, without a cluster. The
-rest imitates what was observed on Kubernetes 1.34:
+rest imitates the behaviour of Kubernetes that the scripts depend on:
 
 1. `apply` sets the replica count of the manifest. If only the previous manifest had a count, the count returns to one.
 2. A StatefulSet's volume templates are immutable, and `apply` fails if its selector matches nothing.
