@@ -1,6 +1,7 @@
 """`mnemolog events`."""
 
 import json
+import time
 
 import pytest
 
@@ -18,6 +19,7 @@ def folder(tmp_path_factory):
     with Memory(path, model="hashing") as memory:
         memory.session("run", user="ida").add_many({"type": "call", "body": {"ok": n % 4 > 0}} for n in range(12))
         memory.session("other", user="bo", agent="shop").add("note\x1b[2J", {"text": "a\tb\n" + "x" * 999})
+        memory.session("old", user="cy").add("late", created="2024-05-15T20:00:00Z")
     return path
 
 
@@ -54,6 +56,7 @@ def test_a_pipe_gets_one_whole_line_for_each_event(shell):
 
 def test_a_terminal_gets_a_table_with_shortened_bodies(shell, monkeypatch):
     monkeypatch.setattr(events, "read_by_a_person", lambda: True)
+    monkeypatch.setenv("COLUMNS", "60")
     printed = shell().out
     assert printed.split()[:5] == ["created", "user", "session", "#", "event"]
     assert 'call {"ok": false}' in printed
@@ -64,7 +67,42 @@ def test_a_terminal_gets_a_table_with_shortened_bodies(shell, monkeypatch):
 def test_mistakes_are_explained(shell, capsys):
     assert "no event was found" in shell("--type", "absent").err
     assert "body.ok" in shell("--where", '{"ok": false}', code=1).err
-    assert "user" in shell("--session", "run", code=1).err
+    assert "--session needs --user" in shell("--session", "run", code=1).err
     with pytest.raises(SystemExit):
         shell("--type", "paid", "--type", "sent")
     assert "$in" in capsys.readouterr().err
+
+
+def test_the_table_shows_the_agent_if_there_is_room(shell, monkeypatch):
+    monkeypatch.setattr(events, "read_by_a_person", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    heading, row, *_ = shell("--user", "bo").out.splitlines()
+    assert heading.split() == ["created", "user", "session", "#", "agent", "event"]
+    assert row.split()[2:6] == ["bo", "other", "0", "shop"]
+
+
+@pytest.mark.parametrize("filters", [(), ("--session", "run"), ("--order", "newest", "--where", '{"type": "call"}')])
+def test_a_limited_list_says_how_to_continue(shell, filters):
+    arguments = ("--json", "--user", "ida", *filters)
+    whole, first = shell(*arguments), shell(*arguments, "--limit", "5")
+    *_, option, cursor = first.err.split()
+    rest = shell(*arguments, option, cursor, "--limit", "7")
+    assert first.out + rest.out == whole.out
+    assert whole.err == rest.err == ""
+
+
+@pytest.mark.skipif(not hasattr(time, "tzset"), reason="the local zone cannot be changed")
+def test_times_in_a_condition_are_local(shell, monkeypatch):
+    def count(test):
+        return len(shell("--user", "cy", "--where", json.dumps({"$or": [{"created": test}]})).out.splitlines())
+
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "JST-9")
+            time.tzset()
+            assert count({"$gte": "2024-05-16"}) == count("2024-05-16T05:00") == count("2024-05-15T20:00Z") == 1
+            assert count({"$lt": "2024-05-16"}) == 0
+            assert count({"$contains": "2024-05-15"}) == 1
+            assert "ISO 8601" in shell("--where", '{"created": {"$gte": "05/16/2030"}}', code=1).err
+    finally:
+        time.tzset()
