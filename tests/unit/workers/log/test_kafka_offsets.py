@@ -81,6 +81,7 @@ class Connection:
 
 @pytest.fixture
 def network(monkeypatch):
+    patch_aiokafka()  # Otherwise, the first client would replace the fake network with the real one.
     network = Network()
     patch_aiokafka()  # Otherwise the first `Cluster` would replace our connections.
     monkeypatch.setattr(aiokafka.client, "create_conn", network.connect)

@@ -13,6 +13,7 @@ from aiokafka.protocol.metadata import MetadataResponse_v5
 
 from mnemolog.workers.log import kafka_cluster
 from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 pytestmark = pytest.mark.unit
 
@@ -39,6 +40,7 @@ def test_new_clients_bootstrap_from_all_discovered_brokers(monkeypatch: pytest.M
     named = Cluster("a.example:9092")
     brokers = [(number, host, 9092, None) for number, host in enumerate(["a.example", "b.example", "::1"])]
     connection = Mock(send=AsyncMock(return_value=MetadataResponse_v5(0, brokers, "", 0, [])))
+    patch_aiokafka()  # Otherwise, the first client would replace the fake connection with a real one.
     monkeypatch.setattr(aiokafka.client, "create_conn", AsyncMock(return_value=connection))
 
     async def story() -> None:
