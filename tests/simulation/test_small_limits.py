@@ -19,6 +19,8 @@ ROOT = Path(__file__).parents[2]
 
 NEED_REAL_LIMITS = (
     "tests/contract/test_store_redis.py::test_a_message_of_100_characters",
+    "tests/unit/projections/test_merging.py::test_64_partitions",
+    "tests/unit/projections/words/test_owners.py::test_a_cache_check_evicts_an_owner_after_a_memory_is_removed",
     "tests/unit/service/audit/test_feed_costs.py",
     "tests/unit/service/erasure/test_erasure.py::test_a_tenant_is_erased_in_steps",
     "tests/unit/service/spaces/test_busy_users.py",
@@ -64,6 +66,10 @@ def test_guarantee_7_erasure_and_retention_work_across_pages(run_with_small_limi
 
 def test_guarantee_5_the_feed_works_across_pages(run_with_small_limits):
     run_with_small_limits("unit/service/test_many_records.py", "unit/service/audit")
+
+
+def test_guarantee_5_partitions_are_merged_across_pages(run_with_small_limits):
+    run_with_small_limits("unit/projections/test_merging.py")
 
 
 def test_guarantee_6_audits_work_across_pages(run_with_small_limits):

@@ -2,10 +2,13 @@
 
 The caller passes no idempotency key, so only the client's own key protects it. A new writing route needs a row in
 `WRITES`. Choose the other client's write so that repeating the first call would visibly undo or duplicate something.
+The same rows check that a key which was used for one user is not mistaken for a retry when it is used for another.
 """
 
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 import pytest
@@ -15,6 +18,7 @@ from mnemolog.api import ROUTES
 from mnemolog.client import Invalid, NotFound
 from mnemolog.client.requests import HttpAnswer, make_request
 from tests.support.laws.learner import serve_learner
+from tests.support.neighbours import find_neighbour
 from tests.support.served_folder import serve_folder
 
 pytestmark = pytest.mark.unit
@@ -169,3 +173,48 @@ def test_guarantee_3_the_retry_after_a_lost_response_changes_nothing_more(url, o
     after_call, after_other_write, after_retry = states
     assert after_other_write != after_call, "the other client's write must be visible"
     assert after_retry == after_other_write
+
+
+class AnsweredError(Exception):
+    """Ends a row's call once the request under test has been answered."""
+
+
+def write_with_key(url, operation, user, key):
+    """Send a row's request with this idempotency key. Return the response, and whether any data has changed."""
+    with Memory(url) as memory, Memory(url) as other_memory, pytest.MonkeyPatch.context() as patch:
+        other = Writer(other_memory, user)
+        send, results = memory._transport.send, []
+
+        def send_with_key(request):
+            if request.operation != operation:
+                return send(request)
+            before = other.read_everything()
+            results.append((send(replace(request, key=key)), other.read_everything() != before))
+            raise AnsweredError
+
+        patch.setattr(memory._transport, "send", send_with_key)
+        with suppress(AnsweredError):
+            WRITES[operation].call(Writer(memory, user))
+    return results[0]
+
+
+@pytest.mark.parametrize("operation", [operation for operation in WRITES if operation in ROUTES])
+def test_guarantee_3_a_key_that_is_reused_for_another_user_is_never_taken_for_a_retry(url, operation):
+    """The second write must either take effect or be rejected. Users in one slot share a window of keys.
+
+    Both users' data is stored first, because an erased conversation reserves its keys for newer ones (ADR 0071).
+    """
+    user, key = uuid.uuid4().hex, uuid.uuid4().hex
+    neighbour = find_neighbour("local", "assistant", user, prefix=user)
+    with Memory(url) as memory:
+        for name in (user, neighbour):
+            Writer(memory, name).store_data()
+
+    first, has_first_changed = write_with_key(url, operation, user, key)
+    second, has_second_changed = write_with_key(url, operation, neighbour, key)
+
+    assert first.status < 300, first.body
+    if b"key-reused" in second.body:
+        assert not has_second_changed
+    else:
+        assert (second.status, has_second_changed) == (first.status, has_first_changed), second.body

@@ -6,6 +6,7 @@ import re
 import pytest
 
 from mnemolog.api import ROUTES
+from mnemolog.domain.values.conditions import OPERATORS
 from mnemolog.gateway.model_schemas import describe_request
 from mnemolog.service.services import Services, find_signature
 from tests.support.gateway_fakes import Server
@@ -107,6 +108,21 @@ def test_timezone_applies_to_conditions_on_times(forward, name):
 
     sent = json.dumps(make_where("2026-03-01T09:00"))
     assert forward(name, {"where": sent}, TOKYO) == {"where": make_where("2026-03-01T00:00:00+00:00")}
+
+
+def list_conditions(field, operator, time):
+    """Return a comparison with a time, in each place where a condition allows it."""
+    comparison = {operator: [time, time] if operator in {"$in", "$nin"} else time}
+    conditions = [{field: comparison}, {field: {"$or": [comparison]}}, {field: {"$and": [{"$or": [comparison]}]}}]
+    return conditions + [{"$and": [{"$or": [condition]}]} for condition in conditions]
+
+
+@pytest.mark.parametrize("operator", [operator for operator in OPERATORS if "contains" not in operator])
+@pytest.mark.parametrize(("name", "field"), [("events.page", "updated"), ("events.list_sessions", "last_event")])
+def test_guarantee_5_timezone_applies_to_every_operator_at_every_depth(forward, name, field, operator):
+    local = list_conditions(field, operator, "2026-03-01T09:00")
+    converted = list_conditions(field, operator, "2026-03-01T00:00:00+00:00")
+    assert [forward(name, {"where": json.dumps(where)}, TOKYO)["where"] for where in local] == converted
 
 
 @pytest.mark.parametrize(

@@ -55,7 +55,7 @@ def test_guarantee_2_a_rejected_batch_stores_nothing(memory, user, order, events
         (MemoryEvent(user="ida", text="Likes tea."), "one by one"),
     ],
 )
-def test_a_publisher_rejects_a_batch_of_incompatible_events(memory, second, message):
+def test_guarantee_10_a_publisher_rejects_a_batch_of_incompatible_events(memory, second, message):
     with memory.publisher() as publisher, pytest.raises(producers.Invalid, match=message):
         publisher.publish([make_event(), second])
 

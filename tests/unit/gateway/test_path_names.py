@@ -1,0 +1,49 @@
+"""A name in a path reaches its own route unchanged, however the client encodes it."""
+
+import re
+from urllib.parse import quote
+
+import pytest
+
+from mnemolog.api import NAME_HEADER, ROUTES
+from mnemolog.service.services import Services
+from tests.support.gateway_fakes import Server
+
+pytestmark = pytest.mark.unit
+
+NAME = re.compile(r"\{(user|name)\}")
+NAMED_ROUTES = {operation: route for operation, route in ROUTES.items() if NAME.search(route.path)}
+ENCODINGS = {
+    "upper case": lambda name: quote(name, safe=""),
+    "lower case": lambda name: re.sub(r"%..", lambda escape: escape[0].lower(), quote(name, safe="")),
+    "every byte": lambda name: "".join(f"%{byte:02x}" for byte in name.encode()),
+}
+
+
+def list_confusing_names(prefix):
+    """Return names that end like the path of a route below the same prefix, such as `ops/hold`."""
+    paths = {route.path for route in NAMED_ROUTES.values() if route.path.startswith(prefix)}
+    return sorted({"zoë" + NAME.split(path)[-1].replace("{id}", "1") for path in paths})
+
+
+@pytest.fixture(scope="module")
+def server():
+    return Server(no_auth=True)
+
+
+@pytest.mark.parametrize("operation", NAMED_ROUTES)
+def test_guarantee_7_a_request_never_reaches_another_name_or_route(server, monkeypatch, operation):
+    route, calls = NAMED_ROUTES[operation], []
+    prefix, field, suffix = NAME.split(route.path.replace("{id}", "1"))
+
+    async def start(_services, _context, called, arguments):
+        calls.append((called, arguments[field]))
+
+    monkeypatch.setattr(Services, "start", start)
+    for name in list_confusing_names(prefix):
+        for encoding, encode in ENCODINGS.items():
+            for headers in ({}, {NAME_HEADER: encode(name)}):
+                calls.clear()
+                url = f"http://localhost{prefix}{encode(name)}{suffix}"
+                server.send(route.method, url, headers=headers, json={} if route.has_body else None)
+                assert calls == [(operation, name)], (encoding, headers)
