@@ -7,10 +7,12 @@ old data, so only its peers can tell a client to stop using it.
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections.abc import Collection, Mapping
 
+_log = logging.getLogger(__name__)
 CHECK_SECONDS = 4.0
 """How often a process asks a broker for the list of brokers."""
 TAKEOVER_SECONDS = 16.0
@@ -88,7 +90,13 @@ class LiveBrokers:
         if not lists:
             self._valid_until = -math.inf
         elif believed := [lists[broker] for broker in lists if all(broker in listed for listed in lists.values())]:
-            self._live = frozenset(believed[0]).intersection(*believed)
+            live = frozenset(believed[0]).intersection(*believed)
+            for broker in sorted((self._live - live) & self._addresses.keys()):
+                _log.warning(
+                    "the Kafka broker at %s has left its cluster, and is not used until it returns",
+                    self._addresses[broker],
+                )
+            self._live = live
             self._valid_until = time.monotonic() + _VALID_SECONDS
 
     def start_check(self, client: object) -> bool:

@@ -163,7 +163,7 @@ async def test_a_confirmation_costs_at_most_one_request(network, monkeypatch, re
 
 
 @story
-async def test_one_client_checks_two_brokers_and_all_clients_leave_the_replaced_one(network, monkeypatch):
+async def test_one_client_checks_two_brokers_and_all_clients_leave_the_replaced_one(network, monkeypatch, caplog):
     monkeypatch.setattr(kafka_client, "CHECK_SECONDS", 0.01)
     listed = "123456789"
     network.views = {int(n): View(1, "123", listed, OLD) for n in listed}
@@ -181,6 +181,7 @@ async def test_one_client_checks_two_brokers_and_all_clients_leave_the_replaced_
         await until_async(lambda: asyncio.sleep(0, len(network.requests) >= 10))
         assert len(dict(network.requests)) <= 4, "two brokers, unless the checks have just moved on to another two"
         assert all(request._topics == [] for _, request in network.requests)
+    assert caplog.text.count("broker at broker:1 has left its cluster") == 1
 
 
 @story
