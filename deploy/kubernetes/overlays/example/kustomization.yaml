@@ -13,7 +13,7 @@ components:  # optional; see deploy/README.md
   # - ../../components/backups
   # - ../../components/autoscaling
 images:
-  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.11.0-light}
+  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.12.0-light}
 replicas:  # rollout.sh ignores the count of a role that has an autoscaler
   - {name: gateway, count: 3}
   - {name: sequencer, count: 3}
