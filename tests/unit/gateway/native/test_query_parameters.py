@@ -128,7 +128,7 @@ def test_guarantee_5_timezone_applies_to_every_operator_at_every_depth(forward, 
 @pytest.mark.parametrize(
     ("request_line", "advice"),
     [
-        ("GET /events?timezone=Tokyo", "use an IANA name"),
+        ("GET /events?timezone=Tokyo&since=2027-01-04", "use an IANA name"),
         ("POST /commands?timezone=Asia/Tokyo", "give each time its offset"),
         ("GET /events?contains=Error", "$icontains"),
         ("GET /events?user=ann&session=run&contains=Error", "$icontains"),
