@@ -4,7 +4,7 @@ Under a Kafka quota, a large batch can take longer than the transaction timeout.
 and would abort every retry of the same batch.
 
 Commits are also slow or fail while a broker restarts, whatever their size. Tiny batches would then let the backlog
-grow, so the limit has a floor in bytes. Only a series of failures, as under a very low quota, takes it below the floor.
+grow, so the limit has a floor in bytes. Only a series of setbacks, as under a low quota, takes it below the floor.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 BATCH = 500  # the most commands in one transaction
 _FLOOR_BYTES = 64 << 10
-_FAILURES_AT_FLOOR = 2
-"""How many failures in a row respect the floor."""
+_SETBACKS_AT_FLOOR = 2
+"""How many failures in a row, or slow commits of full batches in a row, respect the floor."""
 _FAST_SECONDS = 5.0
 """Commits faster than this increase the batch size. Even a batch of twice the size would then not be slow."""
 _SLOW_SECONDS = 15.0
@@ -35,23 +35,27 @@ class BatchLimit:
         self.commands = BATCH
         self.failures = 0
         """The number of failed transactions since the limit was last at its maximum."""
-        self._failures_in_a_row = 0
+        self._failures_in_a_row = self._slow_in_a_row = 0
 
     def record_failure(self, batch: BatchSize) -> None:
         """Shrink the limit after a failed batch. The step is large, because each attempt may cost a timeout."""
         if batch.commands:
             self.failures += 1
             self._failures_in_a_row += 1
-            floor = _find_floor(batch) if self._failures_in_a_row <= _FAILURES_AT_FLOOR else 1
+            floor = _find_floor(batch) if self._failures_in_a_row <= _SETBACKS_AT_FLOOR else 1
             self._shrink(max(batch.commands // 4, floor))
 
     def record_commit(self, batch: BatchSize, seconds: float) -> None:
         """Grow the limit after a fast commit. The step is small, because a quota allows short bursts."""
         self._failures_in_a_row = 0
+        is_full_and_slow = seconds > _SLOW_SECONDS and batch.commands >= self.commands
+        self._slow_in_a_row = self._slow_in_a_row + 1 if is_full_and_slow else 0
+
         if seconds < _FAST_SECONDS:
             self.commands = min(BATCH, self.commands + self.commands // 4 + 1)
         elif seconds > _SLOW_SECONDS and batch.commands:
-            self._shrink(max(batch.commands // 2, _find_floor(batch)))
+            floor = _find_floor(batch) if self._slow_in_a_row <= _SETBACKS_AT_FLOOR else 1
+            self._shrink(max(batch.commands // 2, floor))
         if self.commands == BATCH:
             self.failures = 0
 

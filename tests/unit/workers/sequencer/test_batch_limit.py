@@ -109,3 +109,12 @@ def test_a_low_quota_slows_a_sequencer_down_but_does_not_stop_it(bytes_per_secon
             limit.record_commit(batch, needed)
             committed += batch.size
     assert committed > 0.9 * bytes_per_second * seconds
+
+
+def test_full_batches_that_stay_slow_go_below_the_floor():
+    """Small commands can produce large facts, and a quota throttles the facts."""
+    limit = BatchLimit()
+    for _ in range(20):
+        seconds = limit.commands / 12
+        limit.record_commit(make_batch(limit.commands, each=200), seconds)
+    assert 5 <= seconds <= 15
