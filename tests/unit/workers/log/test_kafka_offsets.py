@@ -122,6 +122,7 @@ async def open_consumer():
         ),
         pytest.param("123", {1: View(1, "123", "123"), 2: None, 3: View(1, "123", "123")}, id="a follower is silent"),
         pytest.param("123", {1: View(1, "1", "1"), 2: None, 3: None}, id="the only replica that is left"),
+        pytest.param("123", {1: View(1, "123", "1")}, id="a service that hides its replicas"),
         pytest.param("12345", dict.fromkeys([1, 2], View(1, "12", "12")), id="two of five replicas are left"),
     ],
 )
@@ -148,6 +149,28 @@ async def test_guarantee_5_an_end_that_cannot_be_confirmed_is_an_error(network, 
         assert await fetch_ends(consumer, [TP], confirm=False) == {TP: OLD}
         monkeypatch.setattr(kafka_offsets, "_TIMEOUT_SECONDS", 0.6)
         with pytest.raises(KafkaTimeoutError):
+            await fetch_ends(consumer, [TP])
+
+
+@story
+async def test_a_silent_replica_that_is_out_of_sync_is_not_waited_for(network, monkeypatch):
+    network.replicas, network.views = "12", {1: View(1, "1", "12")}
+    monkeypatch.setattr(kafka_client, "_ANSWER_SECONDS", 600)
+
+    async def connect(host, port, **_):
+        return await (asyncio.Event().wait() if port == 2 else network.connect(host, port))
+
+    async with open_consumer() as consumer:
+        monkeypatch.setattr(aiokafka.client, "create_conn", connect)
+        assert await fetch_ends(consumer, [TP]) == {TP: NEW}
+
+
+@story
+async def test_an_unconfirmed_end_names_the_replicas_that_have_not_confirmed_it(network, monkeypatch):
+    network.replicas, network.views = "12", {1: View(1, "12", "12")}
+    async with open_consumer() as consumer:
+        monkeypatch.setattr(kafka_offsets, "_TIMEOUT_SECONDS", 2)
+        with pytest.raises(KafkaTimeoutError, match=r"broker 1 .* the replicas on brokers \[2\] disagree or do not"):
             await fetch_ends(consumer, [TP])
 
 
