@@ -3,7 +3,7 @@
 The lab has three brokers, replicated Redis, two gateways and seven workers, in namespaces with no route to the outside.
 It needs Linux, root, iproute2, nftables and Java, and HAProxy for the Sentinel scenarios. Run it on an idle machine.
 
-A scenario takes about three minutes. A part skips the scenarios that have already passed, so run it again to resume.
+A scenario takes two or three minutes. A part skips the scenarios that have passed, so run it again to resume.
 Each scenario's history and symptoms are saved in the results folder, and so are the logs if it fails.
 The exit code is 0 if all scenarios have passed, 1 if not, and 2 if the lab could not run.
 """
