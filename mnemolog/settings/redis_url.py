@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 from importlib.util import find_spec
-from urllib.parse import SplitResult, parse_qs, unquote_plus, urlsplit
+from urllib.parse import SplitResult, parse_qs, unquote, unquote_plus, urlsplit
 
 _EXPECTED = "MNEMOLOG_REDIS must be a Redis URL, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
 _ENCODING_ADVICE = (
     "If its password contains any of / ? # & [ ] or a non-ASCII character, percent-encode the password, or move it to"
     " MNEMOLOG_REDIS_PASSWORD"
 )
-_OPTION = re.compile(r"(?P<name>[^&=]*)=[^&]*(?:&[^&=]*(?=&|$))*")
+_DATABASE = re.compile(r"[/0-9]*")
+_OPTION = re.compile(r"(?P<name>[^&=]*)=[^&]*(?P<rest>(?:&(?!password=)[^&=]*=?(?=&|$))*)")
 """Matches an option, with any following pieces that have no value. Those may be the rest of a password with an `&`."""
 
 
@@ -31,6 +33,8 @@ def _find_cause(text: str) -> str:
         return "its host or password contains a character that is not allowed there"
     if _has_cut_password(url):
         return "a character in its password ends the host too early"
+    if _has_cut_password_option(url):
+        return "a # or & ends the password too early"
     if not _has_valid_port(url):
         return "its port is not a number from 1 to 65535"
     if url.scheme == "unix" and not url.path and "path" not in parse_qs(url.query):
@@ -50,6 +54,37 @@ def _has_cut_password(url: SplitResult) -> bool:
         return ":" in url.netloc and "@" not in url.netloc and "@" in url.path + url.query + url.fragment
     option_names = "".join(option.partition("=")[0] for option in url.query.split("&"))
     return "@" in url.path + option_names or ("@" in url.fragment and (lacks_port or not (url.path or url.query)))
+
+
+def _has_cut_password_option(url: SplitResult) -> bool:
+    """Return whether a password in the query is directly followed by text that redis-py would silently discard."""
+    for option in _OPTION.finditer(url.query):
+        if unquote_plus(option["name"]) == "password":
+            names = {piece.removesuffix("=") for piece in option["rest"].split("&")} - {""}
+            if (url.fragment and option.end() == len(url.query)) or not all(map(_is_option_name, names)):
+                return True
+    return False
+
+
+def _is_option_name(name: str) -> bool:
+    if find_spec("redis") is None:
+        return True
+    from redis.asyncio import Redis
+
+    return name in inspect.signature(Redis.__init__).parameters
+
+
+def has_ignored_text(text: str) -> bool:
+    """Return whether a usable URL's host is directly followed by something other than a database or an option.
+
+    redis-py ignores that text, so the URL may work. But `redis://app:12/ab` may also be a login without a host.
+    """
+    url = urlsplit(text)
+    if url.scheme == "unix":
+        return False
+    if url.path.strip("/"):
+        return not _DATABASE.fullmatch(unquote(url.path))
+    return "=" not in url.query if url.query else bool(url.fragment)
 
 
 def _has_valid_port(url: SplitResult) -> bool:
@@ -79,8 +114,11 @@ def mask_password(text: str) -> str:
     user, colon, _ = login.partition(":")
     # Without a colon, Redis takes the login for a user name, but people often put a password there.
     masked_login = f"{user}:***@" if colon else "***@" if at else ""
+    if has_ignored_text(text):
+        return f"{url.scheme}://{masked_login}{re.sub(r':[0-9]*$', ':***', host)}/***"
 
     query = _OPTION.sub(
-        lambda option: f"{option['name']}=***" if unquote_plus(option["name"]) == "password" else option[0], url.query
+        lambda option: f"{option['name']}=***" if unquote_plus(option["name"]) == "password" else option[0],
+        url.query,
     )
     return f"{url.scheme}://{masked_login}{host}{url.path}{query and '?' + query}{url.fragment and '#***'}"

@@ -36,7 +36,7 @@ def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_
             is_understood = False
         if is_understood:
             assert code == 0, url
-        elif "?" not in form:  # A password in the query may be cut short without making the URL invalid.
+        else:
             assert (code, "MNEMOLOG_REDIS_PASSWORD" in output) == (2, True), url
 
 
@@ -50,6 +50,10 @@ def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_
         ("redis://cache/0?socket_keepalive=true&max_connections=4", "0?socket_keepalive=true&max_connections=4"),
         ("redis://cache:6379/0#ops@example.org", "redis://cache:6379/0#***"),
         ("redis://:6379", "redis://:6379"),
+        ("redis://cache/0?password=secret&", "redis://cache/0?password=***"),
+        ("redis://cache/0?password=secret&client_name=&ssl", "redis://cache/0?password=***"),
+        ("redis://cache/0?password=secret&db=1#main", "redis://cache/0?password=***&db=1#***"),
+        ("redis://cache:6379/", "redis://cache:6379/"),
         ("unix:///run/redis@main.sock?db=2", "unix:///run/redis@main.sock?db=2"),
         ("unix://:secret@/run/redis@main.sock", "unix://:***@/run/redis@main.sock"),
     ],
@@ -67,6 +71,10 @@ def test_an_unusual_url_that_works_is_accepted(show, url, shown):
         ("redis://cache:secret/0", "its port"),
         ("redis://cache/0?db=secret", "an option"),
         ("redis://cache/0?Password=secret", "an option"),
+        ("redis://cache/0?password=a#secret", "ends the password too early"),
+        ("redis://cache/0?password=a&secret=", "ends the password too early"),
+        ("redis://cache/0?password=a&&secret&db=1", "ends the password too early"),
+        ("unix:///run/redis.sock?password=a#secret", "ends the password too early"),
         ("unix://secret.sock", "third slash"),
         ("cache:6380,password=secret", "must be a Redis URL"),
     ],
@@ -74,3 +82,14 @@ def test_an_unusual_url_that_works_is_accepted(show, url, shown):
 def test_a_url_that_cannot_work_is_refused_with_the_cause(show, url, cause):
     code, output = show(url)
     assert (code, cause in output, "secret" in output) == (2, True, False)
+
+
+@pytest.mark.parametrize("url", [f"redis://app:4711{sign}Zw9" for sign in "/?#"] + ["redis://app/Zw9"])
+def test_text_that_redis_ignores_is_reported_and_hidden(show, run, url):
+    """The URL works if `app` is a host, but it may also be a user and a password, with the host left out."""
+    code, output = show(url)
+    checked = run("config", "check")
+    output += checked.out + checked.err
+    assert (code, checked.code) == (0, 0)
+    assert "MNEMOLOG_REDIS has text after the host that is ignored" in output
+    assert not [part for part in ("4711", "Zw9") if part in output]
