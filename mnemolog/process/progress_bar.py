@@ -1,4 +1,7 @@
-"""Show a progress bar in a terminal, or print a line every few seconds if the output is piped."""
+"""Show a progress bar in a terminal, or print a line every few seconds if stderr is redirected.
+
+Nothing is shown on a terminal while stdout is piped, because the next program may be prompting there.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ class ProgressBar:
     """Shows a progress line on stderr for each step. It is cheap to call `update` often."""
 
     def __init__(self, *, terminal_only: bool = False, at_once: bool = False) -> None:
-        """If the output is piped, nothing is printed for the first few seconds, so short tasks are silent.
+        """If stderr is redirected, nothing is printed for the first few seconds, so short tasks are silent.
 
         - `terminal_only` is for scheduled jobs, whose standard error should contain only failures.
         - `at_once` skips the initial delay, for tasks that are usually long.
@@ -35,9 +38,9 @@ class ProgressBar:
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 
-        self._terminal_only = terminal_only
         self._console = Console(stderr=True)
         self._may_redraw = self._console.is_terminal and not is_pipe(sys.stdout)
+        self._may_print = not terminal_only and not (is_pipe(sys.stdout) and self._console.file.isatty())
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
         self._progress = Progress(*columns, TextColumn("{task.fields[note]}"), console=self._console, transient=True)
         self._tasks: dict[str, TaskID] = {}
@@ -61,7 +64,7 @@ class ProgressBar:
         """Update a step's progress. A `total` of 0 means that the total is unknown. `note` follows the numbers."""
         if self._may_redraw:
             self._draw(step, done, total, note)
-        elif not self._terminal_only:
+        elif self._may_print:
             self._print_if_due(step, done, total, note)
 
     def _draw(self, step: str, done: int, total: int, note: str) -> None:

@@ -1,4 +1,4 @@
-"""When output is piped, only long operations report progress."""
+"""When stderr is redirected, only long operations report progress."""
 
 from types import SimpleNamespace
 

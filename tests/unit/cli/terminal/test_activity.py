@@ -142,7 +142,16 @@ def test_the_prompt_of_the_next_program_in_a_pipeline_is_not_overwritten(termina
                 bar.update("reading", 1, 2)
             sys.stdout.write("café\n")
         assert received.read() == "café\n".encode()
-        until(lambda: screen.read() == "Password: reading: 1 of 2\r\n")
+        os.write(sys.stderr.fileno(), b"typed")
+        screen.wait_for("typed")
+        assert screen.read() == "Password: typed"
+
+
+def test_progress_lines_are_printed_in_a_pipeline_if_the_errors_go_to_a_file(capsys):
+    reader, writer = os.pipe()
+    with os.fdopen(reader), os.fdopen(writer, "w") as pipe, redirect_stdout(pipe), ProgressBar(at_once=True) as bar:
+        bar.update("reading", 1, 2)
+    assert capsys.readouterr().err == "reading: 1 of 2\n"
 
 
 def test_the_prompt_of_the_previous_program_in_a_pipeline_is_not_overwritten(terminal, monkeypatch):
