@@ -88,6 +88,15 @@ def test_a_revocation_cuts_off_a_download(server, token, path, media_type):
         assert_cut_off(response)
 
 
+def test_a_revoked_download_is_logged_with_the_cause_and_no_error(server, token, caplog):
+    caplog.set_level("WARNING")
+    with begin_download(server, EXPORT, token.headers) as response:
+        token.revoke()
+        assert_cut_off(response)
+    lines = [line for line in caplog.messages if line != "a credential from 127.0.0.1 was refused"]
+    assert lines == ["stopped a download of people.export: its credential was revoked or has expired"]
+
+
 def test_an_expiry_cuts_off_a_download(server, token, monkeypatch):
     with begin_download(server, EXPORT, token.headers) as response:
         pass_days(monkeypatch, 2)
