@@ -1,4 +1,4 @@
-# The checks that rollout.sh makes before it changes anything. They use the functions in steps.sh.
+# The checks that rollout.sh and restore.sh make before they change anything. They use the functions in steps.sh.
 # shellcheck shell=sh disable=SC2016,SC2154
 
 check_no_restore() {
@@ -6,6 +6,19 @@ check_no_restore() {
     [ "$unfinished" != configmap/restore ] || refuse "a restore is unfinished, so gateways could serve erased data.
 Run restore.sh again. To abandon the restore, point the overlay back at your previous log, and run:
   kubectl --namespace $namespace delete configmap restore"
+}
+
+check_autoscaled_topics() {
+    prefix=$(query_overlay '{{if eq .kind "ConfigMap"}}{{with .data}}{{with .MNEMOLOG_TOPIC_PREFIX}}{{.}}{{"\n"}}{{end}}{{end}}{{end}}')
+    [ -n "$prefix" ] || return 0
+    names=$(query_overlay '{{if eq .kind "ScaledObject"}}{{range .spec.triggers}}{{if eq .type "kafka"}}{{with .metadata}}{{.topic}} {{.consumerGroup}} {{end}}{{end}}{{end}}{{end}}')
+    for name in $names; do
+        case $name in
+        "$prefix"memory.* | "$prefix"mnemolog.*) ;;
+        *memory.* | *mnemolog.*) refuse "an autoscaler watches $name, but MNEMOLOG_TOPIC_PREFIX is $prefix
+Copy the replacements at the end of overlays/example/kustomization.yaml into your overlay, and run this script again." ;;
+        esac
+    done
 }
 
 check_snapshot_volumes() {

@@ -8,11 +8,13 @@ backup=${2:-}
 namespace=
 here=$(dirname "$(readlink -f "$0")")
 . "$here/steps.sh"
+. "$here/refusals.sh"
 
 in_shell() { kube exec deployment/backup-shell -- "$@"; }
 
 has_shell=$(query_overlay '{{if eq .metadata.name "backup-shell"}}yes{{end}}')
 [ -n "$has_shell" ] || refuse "the overlay has no backup volume. Add ../../components/backups to its components."
+check_autoscaled_topics
 
 # The `restore` ConfigMap records the progress, and makes rollout.sh refuse to start the other roles.
 progress=$(kube get configmap restore --ignore-not-found --output 'go-template={{.data.progress}}')

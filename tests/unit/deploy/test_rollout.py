@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 import yaml
 
+from mnemolog.cluster.topic_settings import declare_topics
+from mnemolog.projections.views import VERSION
+from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import kubectl
 
 pytestmark = [
@@ -51,6 +56,13 @@ class Site:
 
     def enable(self, component):
         self.edit(f"# - ../../components/{component}", f"- ../../components/{component}")
+
+    def set_prefix(self, prefix):
+        overlay = self.read()
+        (settings,) = overlay["configMapGenerator"]
+        others = [literal for literal in settings["literals"] if "TOPIC_PREFIX" not in literal]
+        settings["literals"] = [*others, f"MNEMOLOG_TOPIC_PREFIX={prefix}"]
+        (self.overlay / "kustomization.yaml").write_text(yaml.safe_dump(overlay))
 
     def add(self, **entries):
         overlay = self.read()
@@ -228,6 +240,47 @@ def test_the_autoscalers_use_the_examples_brokers_and_credentials(site):
         assert {one["parameter"] for one in login["spec"]["secretTargetRef"]} == {"password", "ca"}
         for reference in login["spec"]["secretTargetRef"]:
             assert reference["key"] in cluster.objects[f"secret/{reference['name']}"]["data"]
+
+
+@pytest.mark.parametrize("prefix", ["", "restored.", "memory.mnemolog."])
+def test_the_autoscalers_follow_the_topic_prefix(site, prefix):
+    site.enable("autoscaling")
+    site.set_prefix(prefix)
+    triggers = [
+        one for scaler in site.build() if scaler["kind"] == "ScaledObject" for one in scaler["spec"]["triggers"]
+    ]
+    watched = {(one["metadata"]["topic"], one["metadata"]["consumerGroup"]) for one in triggers}
+    groups = {"facts": f"projector.v{VERSION}", "commands": "sequencer", "inbox": "router"}
+    assert watched == {(f"{prefix}memory.{topic}", f"{prefix}mnemolog.{group}") for topic, group in groups.items()}
+
+
+def test_autoscalers_that_ignore_the_topic_prefix_are_refused(site):
+    site.enable("backups")
+    site.enable("autoscaling")
+    site.set_prefix("restored.")
+    site.run("restore.sh")
+
+    overlay = site.read()
+    overlay.pop("replacements", None)
+    (site.overlay / "kustomization.yaml").write_text(yaml.safe_dump(overlay))
+    for command in (["rollout.sh"], ["restore.sh", BACKUP]):
+        assert "Copy the replacements" in site.expect_refusal(*command)
+
+
+def test_the_patches_for_managed_services_are_off_until_they_are_uncommented(site):
+    def read_options():
+        built = {kubectl.name_of(one): one["spec"] for one in site.build() if "spec" in one}
+        arguments = built["job/topics"]["template"]["spec"]["containers"][0]["args"]
+        ports = {port["port"] for rule in built["networkpolicy/servers"]["egress"] for port in rule["ports"]}
+        return [word for option, word in pairwise(arguments) if option == "--accept"], ports & {443, 6378, 10000}
+
+    assert read_options() == ([], set())
+
+    file = site.overlay / "kustomization.yaml"
+    file.write_text(re.sub(r"(?m)^  # (?=- target|  )", "  ", file.read_text()))
+    accepted, ports = read_options()
+    assert all("compression.type" not in topic.asked for topic in declare_topics(Cluster("kafka"), accepted=accepted))
+    assert ports == {443, 6378, 10000}
 
 
 def test_an_overlay_can_still_use_the_autoscaling_overlay_as_its_base(site):

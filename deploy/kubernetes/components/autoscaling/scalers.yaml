@@ -1,5 +1,5 @@
-# There is no benefit in having more replicas than partitions. If you set MNEMOLOG_TOPIC_PREFIX, add the prefix to each
-# topic and consumer group. The example overlay shows how to fill in the credentials for Kafka.
+# There is no benefit in having more replicas than partitions. The example overlay fills in the credentials for Kafka,
+# and adds MNEMOLOG_TOPIC_PREFIX to each topic and consumer group.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:

@@ -1,10 +1,7 @@
-# Copy this folder, and set your registry, servers and replica counts.
+# Copy this folder, and set your registry, servers and replica counts. deploy/README.md lists the steps.
 #
-#   umask 077; openssl rand -hex 32 > token-key; openssl rand -hex 32 > metrics-token     or leave both secrets to your operator
-#   deploy/kubernetes/rollout.sh deploy/kubernetes/overlays/yours
-#
-# This example uses TLS and authentication. Remove any settings that your servers do not need. Run
-# `mnemolog config check` with the same settings to find conflicts.
+# This example uses TLS and authentication. Remove any settings and secret files that your servers do not need.
+# Run `mnemolog config check` with the same settings to find conflicts.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mnemolog
@@ -14,8 +11,9 @@ components:  # optional; see deploy/README.md
   # - ../../components/autoscaling
 images:
   - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.12.0-light}
-replicas:  # rollout.sh ignores the count of a role that has an autoscaler
+replicas:
   - {name: gateway, count: 3}
+  # With autoscaling, rollout.sh ignores this count. Remove it if you deploy with another tool, which would apply it.
   - {name: sequencer, count: 3}
 configMapGenerator:
   - name: settings
@@ -27,6 +25,7 @@ configMapGenerator:
       - MNEMOLOG_KAFKA_SASL=SCRAM-SHA-512
       - MNEMOLOG_KAFKA_USER=mnemolog
       - MNEMOLOG_KAFKA_PASSWORD_FILE=/secrets/kafka-password
+      - MNEMOLOG_TOPIC_PREFIX=  # Keep this line even if it is empty, because the replacements below read it.
       - MNEMOLOG_PARTITIONS=64
       - MNEMOLOG_REDIS=rediss://redis.example.com:6379/0
       - MNEMOLOG_REDIS_CA=/secrets/ca.pem
@@ -41,26 +40,26 @@ secretGenerator:
     files: [metrics-token, ca.pem, kafka-password, redis-password, qdrant-key]
   - name: signing  # this key can impersonate any client, so only gateways receive it
     files: [token-key]
-patches:  # for managed services; remove any that you do not need
+patches:  # Uncomment the first two if your managed services need them.
   # Options for Confluent Cloud (see docs/kafka/setup.md for other services). Without them, the job fails and rollout.sh
   # stops. Omit --min-insync for MSK Serverless and Redpanda.
-  - target: {kind: Job, name: topics}
-    patch: |
-      - op: replace
-        path: /spec/template/spec/containers/0/args
-        value: [mnemolog, topics, create, --replication, "3", --min-insync, "2",
-                --accept, compression.type, --accept, min.cleanable.dirty.ratio]
+  # - target: {kind: Job, name: topics}
+  #   patch: |
+  #     - op: replace
+  #       path: /spec/template/spec/containers/0/args
+  #       value: [mnemolog, topics, create, --replication, "3", --min-insync, "2",
+  #               --accept, compression.type, --accept, min.cleanable.dirty.ratio]
   # Opens ports that the base policy blocks. Aiven assigns each service its own five-digit port.
-  - target: {kind: NetworkPolicy, name: servers}
-    patch: |
-      - op: add
-        path: /spec/egress/-
-        value:
-          ports:
-            - {protocol: TCP, port: 6378}  # Memorystore with TLS
-            - {protocol: TCP, port: 10000}  # Azure Managed Redis
-            - {protocol: TCP, port: 8500, endPort: 8599}  # Azure's cluster nodes
-            - {protocol: TCP, port: 443}  # Kafka login tokens (AWS STS for MSK IAM, or OAuth2)
+  # - target: {kind: NetworkPolicy, name: servers}
+  #   patch: |
+  #     - op: add
+  #       path: /spec/egress/-
+  #       value:
+  #         ports:
+  #           - {protocol: TCP, port: 6378}  # Memorystore with TLS
+  #           - {protocol: TCP, port: 10000}  # Azure Managed Redis
+  #           - {protocol: TCP, port: 8500, endPort: 8599}  # Azure's cluster nodes
+  #           - {protocol: TCP, port: 443}  # Kafka login tokens (AWS STS for MSK IAM, or OAuth2)
   # The remaining patches only apply with autoscaling. They give KEDA the same access to Kafka as the settings above.
   - target: {kind: TriggerAuthentication, name: mnemolog-kafka}
     patch: |
@@ -80,3 +79,12 @@ patches:  # for managed services; remove any that you do not need
     patch: |
       - {op: add, path: /spec/triggers/1/metadata/tls, value: enable}
       - {op: add, path: /spec/triggers/1/metadata/sasl, value: scram_sha512}
+replacements:  # With autoscaling, these add MNEMOLOG_TOPIC_PREFIX to the topics and consumer groups that KEDA watches.
+  - source: {kind: ConfigMap, name: settings, fieldPath: data.MNEMOLOG_TOPIC_PREFIX}
+    targets:
+      - select: {kind: ScaledObject}
+        fieldPaths: [spec.triggers.*.metadata.topic]
+        options: {delimiter: memory., index: 0}
+      - select: {kind: ScaledObject}
+        fieldPaths: [spec.triggers.*.metadata.consumerGroup]
+        options: {delimiter: mnemolog., index: 0}
