@@ -40,6 +40,7 @@ def test_documented_curl_requests_work(run_script, tmp_path):
     (begin,) = [script for script in CURL if "-o turn.json" in script]
     printed = run_script("".join([*CURL, begin]))
     assert printed.count('"text":"Ann likes tea."') == 4  # from the add, the search, and two listings
+    assert '"credentials":[]' in printed  # from the export
     assert '"title":"Buying tea"' in printed
     assert re.search(r'"items":\[[^\]]*"Try an Assam\..*"Which tea shall I buy\?"', printed)
     assert "did you mean `user`?" in printed

@@ -87,7 +87,7 @@ def test_a_request_that_outlasts_the_shutdown_gets_a_retryable_504(tmp_path):
 
 
 def test_a_download_that_outlasts_the_shutdown_lacks_the_closing_line_and_logs_no_traceback(tmp_path):
-    """HTTP/1.0, which nginx speaks upstream by default, cannot tell the client that a response was cut off."""
+    """A proxy that answers in HTTP/1.0 cannot tell its client that a response was cut off."""
     with Memory(tmp_path / "data", model="hashing") as memory:
         for _ in range(12):
             memory.session("run", user="ann").add_many([{"type": "page", "body": {"text": "x" * 100_000}}] * 10)
