@@ -95,7 +95,7 @@ def test_creating_a_client_prints_a_line_with_the_sdk_variables(run: Run) -> Non
 def test_lists_never_show_secrets(kind: str, options: tuple[str, ...], secret: str, run: Run, data: Path) -> None:
     begin(data)
     assert run(kind, "list") == (0, "none yet\n", "")
-    one = made(run(kind, "create", "--tenant", "acme", *options, "--role", "auditor", "--json"))
+    one = made(run(kind, "create", "--tenant", "acme", "--role", "auditor", "--json"))
     two = made(run(kind, "create", "--tenant", "globex", *options, "--json"))
     for shown in (run(kind, "list"), run(kind, "list", "--json")):
         assert (shown.code, shown.err) == (0, "")

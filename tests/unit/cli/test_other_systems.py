@@ -130,7 +130,7 @@ def test_a_time_that_the_system_cannot_localize_is_shown_in_utc():
         def astimezone(self, *_):
             raise OSError(22, "Invalid argument")
 
-    assert conversations._format_time(Before1970(1969, 7, 21, 2, 56, tzinfo=UTC)) == "1969-07-21 02:56 UTC"
+    assert conversations.format_time(Before1970(1969, 7, 21, 2, 56, tzinfo=UTC)) == "1969-07-21 02:56 UTC"
 
 
 @pytest.mark.parametrize(
