@@ -13,7 +13,7 @@ _ENCODING_ADVICE = (
     " MNEMOLOG_REDIS_PASSWORD"
 )
 _DATABASE = re.compile(r"[/0-9]*")
-_OPTION = re.compile(r"(?P<name>[^&=]*)=[^&]*(?P<rest>(?:&(?!password=)[^&=]*=?(?=&|$))*)")
+_OPTION = re.compile(r"(?<![^&])(?P<name>[^&=]*)=[^&]*(?P<rest>(?:&(?!password=)[^&=]*=?(?=&|$))*)")
 """Matches an option, with any following pieces that have no value. Those may be the rest of a password with an `&`."""
 
 
