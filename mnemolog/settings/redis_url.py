@@ -33,8 +33,6 @@ def _find_cause(text: str) -> str:
         return "its host or password contains a character that is not allowed there"
     if _has_cut_password(url):
         return "a character in its password ends the host too early"
-    if _has_cut_password_option(url):
-        return "a # or & ends the password too early"
     if not _has_valid_port(url):
         return "its port is not a number from 1 to 65535"
     if url.scheme == "unix" and not url.path and "path" not in parse_qs(url.query):
@@ -56,8 +54,12 @@ def _has_cut_password(url: SplitResult) -> bool:
     return "@" in url.path + option_names or ("@" in url.fragment and (lacks_port or not (url.path or url.query)))
 
 
-def _has_cut_password_option(url: SplitResult) -> bool:
-    """Return whether a password in the query is directly followed by text that redis-py would silently discard."""
+def may_have_cut_password(text: str) -> bool:
+    """Return whether a password in a usable URL's query is directly followed by text that redis-py discards.
+
+    That text is probably the rest of the password. But it may be a comment, so the URL cannot be refused.
+    """
+    url = urlsplit(text)
     for option in _OPTION.finditer(url.query):
         if unquote_plus(option["name"]) == "password":
             names = {piece.removesuffix("=") for piece in option["rest"].split("&")} - {""}

@@ -24,7 +24,7 @@ def show(run, monkeypatch):
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_it(show, form):
+def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_it(show, run, form):
     for password in PASSWORDS:
         url = form.format(password)
         code, output = show(url)
@@ -36,6 +36,8 @@ def test_a_password_is_never_printed_and_is_refused_only_if_redis_would_not_get_
             is_understood = False
         if is_understood:
             assert code == 0, url
+        elif "?" in form and code == 0:  # A shorter password and a comment would look the same.
+            assert "ends at a # or &" in "".join(run("config", "check")[1:]), url
         else:
             assert (code, "MNEMOLOG_REDIS_PASSWORD" in output) == (2, True), url
 
@@ -71,10 +73,6 @@ def test_an_unusual_url_that_works_is_accepted(show, url, shown):
         ("redis://cache:secret/0", "its port"),
         ("redis://cache/0?db=secret", "an option"),
         ("redis://cache/0?Password=secret", "an option"),
-        ("redis://cache/0?password=a#secret", "ends the password too early"),
-        ("redis://cache/0?password=a&secret=", "ends the password too early"),
-        ("redis://cache/0?password=a&&secret&db=1", "ends the password too early"),
-        ("unix:///run/redis.sock?password=a#secret", "ends the password too early"),
         ("unix://secret.sock", "third slash"),
         ("cache:6380,password=secret", "must be a Redis URL"),
     ],
@@ -93,3 +91,18 @@ def test_text_that_redis_ignores_is_reported_and_hidden(show, run, url):
     assert (code, checked.code) == (0, 0)
     assert "MNEMOLOG_REDIS has text after the host that is ignored" in output
     assert not [part for part in ("4711", "Zw9") if part in output]
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "redis://cache/0?password=a#secret",
+        "redis://cache/0?password=a&secret=",
+        "redis://cache/0?password=a&&secret&db=1",
+        "unix:///run/redis.sock?password=a#secret",
+    ],
+)
+def test_a_password_that_may_be_cut_short_is_reported_and_hidden(show, run, url):
+    code, output = show(url)
+    output += "".join(run("config", "check")[1:])
+    assert (code, "ends at a # or &" in output, "secret" in output) == (0, True, False)
