@@ -96,13 +96,13 @@ def test_text_that_redis_ignores_is_reported_and_hidden(show, run, url):
 @pytest.mark.parametrize(
     "url",
     [
-        "redis://cache/0?password=a#secret",
-        "redis://cache/0?password=a&secret=",
-        "redis://cache/0?password=a&&secret&db=1",
-        "unix:///run/redis.sock?password=a#secret",
+        "redis://cache/0?password=a#Zw9",
+        "redis://cache/0?password=a&Zw9=",
+        "redis://cache/0?password=a&&Zw9&db=1",
+        "unix:///run/redis.sock?password=a#Zw9",
     ],
 )
 def test_a_password_that_may_be_cut_short_is_reported_and_hidden(show, run, url):
     code, output = show(url)
     output += "".join(run("config", "check")[1:])
-    assert (code, "ends at a # or &" in output, "secret" in output) == (0, True, False)
+    assert (code, "ends at a # or &" in output, "Zw9" in output) == (0, True, False)
