@@ -17,7 +17,8 @@ from tests.support.lab.results import Result
 from tests.support.lab.shell import LabError, say, wait_for
 from tests.support.lab.workload import Workload
 
-_WARM_UP_SECONDS = 10
+_WARM_UP_SECONDS = 40
+"""The fault begins once each kind of operation has succeeded, because some faults stop all of them."""
 _AFTERMATH_SECONDS = 8
 """The end of a fault can itself interrupt the service, so only successes after this time count as recovery."""
 _RECOVERY_SECONDS = 150
@@ -34,7 +35,8 @@ def run_trial(lab, scenario, folder, seconds, patience):
     log_starts = {host: len(lab.processes.read_log(host)) for host in APPS}
     workload = Workload(lab)
     workload.start()
-    time.sleep(_WARM_UP_SECONDS)
+    with suppress(LabError):  # A kind that never succeeds is reported below.
+        wait_for("the warm-up", lambda: not _list_unproven_kinds(workload.operations.history), _WARM_UP_SECONDS)
 
     healed = _suffer(lab, workload, scenario, seconds)
     with suppress(LabError):  # A lane that does not recover shows up as a pause.
