@@ -80,14 +80,14 @@ def make_addition(user):
 
 
 def test_guarantee_7_a_full_store_refuses_additions_and_can_be_emptied(site):
-    assert 0.7 < site.read_ratio() < 0.89
+    until(lambda: 0.7 < site.read_ratio() < 0.89)  # The gateway caches its measurement briefly.
     refusal = next(answer for _ in range(1_000) if not (answer := site.say("bob")).is_success)
     assert refusal.status_code == 503, refusal.text
     assert "the state store is full" in refusal.text
     assert refusal.headers["retry-after"] == "60", "or the Python client would retry for a minute"
 
     site.fill_to(0.93)
-    assert site.read_ratio() > 0.9
+    until(lambda: site.read_ratio() > 0.9)
     until(lambda: "is full" in site.gateway.read_health().get("reasons", {}).get("writes", ""))
     assert site.gateway.read_health()["status"] == "ready"
     headers = {"content-type": "application/cloudevents+json"}
