@@ -43,6 +43,7 @@ def test_documented_curl_requests_work(run_script, tmp_path):
     assert '"credentials":[]' in printed  # from the export
     assert '"title":"Buying tea"' in printed
     assert re.search(r'"items":\[[^\]]*"Try an Assam\..*"Which tea shall I buy\?"', printed)
+    assert re.search(r'"sequence":0,[^}]*"type":"paid",[^}]*"body":\{"euros":12\}', printed)
     assert "did you mean `user`?" in printed
     repeated = json.loads((tmp_path / "turn.json").read_text())
     assert re.match(r"<recalled .*Ann likes tea\.", repeated["dialogue"][0]["content"], re.DOTALL)
