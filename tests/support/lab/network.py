@@ -90,7 +90,8 @@ class Network:
     @contextmanager
     def move(self, host, address):
         """Give a host a new address under the same name, and make its old address silent."""
-        self._filter(host, f"add rule inet lab cuts ip daddr {ADDRESSES[host]} drop")
+        # A broker sends transaction markers to itself, and such connections still come from the old address.
+        self._filter(host, f"add rule inet lab cuts iifname eth0 ip daddr {ADDRESSES[host]} drop")
         self._configure(
             host, f"address replace {address}/24 dev eth0", f"route replace {SUBNET} dev eth0 src {address}"
         )
