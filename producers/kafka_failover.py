@@ -3,7 +3,8 @@
 kafka-python relies on a broker to report that it no longer leads. A silent broker reports nothing, and a broker that is
 cut off from its peers does not know that it was replaced. The connection manager here changes four things:
 
-1. Successive metadata refreshes ask different brokers, and a refresh does not wait long for a silent one.
+1. Successive metadata refreshes ask different brokers. A refresh does not wait long for a silent broker, and asks
+   another one if the answer names a former leader. A broker gives such answers just after it has rejoined its cluster.
 2. When a broker leaves the cluster, its unanswered requests fail at once, so the client resends them to the new leader.
 3. An offset lookup that reaches a former leader pauses and refreshes the metadata. Otherwise it retries in a busy loop.
 4. A silent bootstrap server leaves time to try the others.
@@ -16,6 +17,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
+from kafka import TopicPartition
 from kafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 from kafka.future import Future
 from kafka.net import KafkaConnectionManager
@@ -65,18 +67,23 @@ class FailoverManager(KafkaConnectionManager):  # type: ignore[misc] # kafka-pyt
         return response
 
     async def _fetch_metadata(self) -> Any:
-        """Ask one broker after another, and return the first response. Raises the last error if all requests fail."""
+        """Ask one broker after another, and return the first current response. Raises an error if all requests fail."""
         first_response = Future()
         requests: list[Future] = []
 
         def accept(broker: int, response: Any) -> None:
-            if not first_response.is_done:
+            if not first_response.is_done and not self._is_outdated(response):
                 self._last_answered.append(broker)
                 first_response.success(response)
 
-        def fail_if_last(error: Exception) -> None:
-            if not first_response.is_done and all(request.failed() for request in requests):
-                first_response.failure(error)
+        def settle_if_last(_result: object) -> None:
+            if first_response.is_done or not all(request.is_done for request in requests):
+                return
+            # If every response is outdated, the cluster itself has gone back, as after a restore of its disks.
+            if responses := [request.value for request in requests if request.succeeded()]:
+                first_response.success(responses[-1])
+            else:
+                first_response.failure(requests[-1].exception)
 
         for broker in self._rank_brokers():
             # Each broker gets its own request, because sending sets the protocol version.
@@ -87,8 +94,21 @@ class FailoverManager(KafkaConnectionManager):  # type: ignore[misc] # kafka-pyt
                 break
 
         for request in requests:
-            request.add_errback(fail_if_last)
+            request.add_both(settle_if_last)
         return await first_response
+
+    def _is_outdated(self, response: Any) -> bool:
+        """Return whether a metadata response predates a change of leader that the client already knows of."""
+
+        def get_known_epoch(topic: Any, partition: Any) -> int:
+            return self.cluster.leader_epoch_for_partition(TopicPartition(topic.name, partition.partition_index)) or 0
+
+        return any(
+            0 <= partition.leader_epoch < get_known_epoch(topic, partition)
+            for topic in response.topics
+            if topic.topic_id == self.cluster.topic_id(topic.name)  # A recreated topic counts from 0 again.
+            for partition in topic.partitions
+        )
 
     def _rank_brokers(self) -> list[int]:
         """Return the brokers to ask: first those that did not answer recently, and among them the connected ones."""

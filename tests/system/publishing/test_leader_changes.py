@@ -16,6 +16,7 @@ import pytest
 from confluent_kafka import ElectionType, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
+from kafka.cluster import ClusterMetadata
 from kafka.net import KafkaConnection, manager
 from kafka.protocol.metadata import MetadataRequest
 
@@ -168,6 +169,67 @@ def test_a_publisher_leaves_a_silent_broker_and_resends_its_unanswered_command(b
         os.kill(brokers.victim.pid, signal.SIGSTOP)
 
         assert publish(brokers, publisher) == 1
+
+
+def edit_metadata(monkeypatch, edit):
+    """Call `edit` with the broker's id and each partition in a metadata response."""
+    send = KafkaConnection.send_request
+
+    def edit_response(broker, response):
+        for topic in response.topics:
+            for partition in topic.partitions:
+                edit(broker, partition)
+
+    def send_and_edit(connection, request, **options):
+        response = send(connection, request, **options)
+        if isinstance(request, MetadataRequest):
+            response.add_callback(edit_response, connection.node_id)
+        return response
+
+    monkeypatch.setattr(KafkaConnection, "send_request", send_and_edit)
+
+
+def test_a_publisher_ignores_the_old_metadata_of_a_broker_that_has_just_rejoined(brokers, monkeypatch):
+    """Such a broker would refuse the next command as out of order, because it lacks the ones that it has missed."""
+    leaders, update = [], ClusterMetadata.update_metadata
+
+    def claim_leadership(broker, partition):
+        if broker == VICTIM:
+            partition.leader_id, partition.leader_epoch = VICTIM, 0
+
+    def record(cluster, response):
+        update(cluster, response)
+        leaders.extend(partition.leader_id for topic in response.topics for partition in topic.partitions)
+
+    brokers.move_leaders()
+    with brokers.open_publisher(metadata_max_age_ms=200, **PATIENT) as publisher:
+        publish(brokers, publisher)
+        edit_metadata(monkeypatch, claim_leadership)
+        monkeypatch.setattr(ClusterMetadata, "update_metadata", record)
+        until(lambda: len(leaders) >= 10)
+
+        assert publish(brokers, publisher) == 1
+    assert set(leaders) == {STEADY}
+
+
+def test_a_client_follows_a_cluster_whose_leader_epochs_have_all_gone_back(brokers, monkeypatch):
+    def go_back(_broker, partition):
+        partition.leader_id, partition.leader_epoch = VICTIM, 0
+
+    brokers.move_leaders()
+    with opening(brokers.steady.servers) as connections:
+        consumer = KafkaConsumer(brokers.topics[0], bootstrap_servers=brokers.steady.servers, kafka_client=connections)
+    with closing(consumer):
+        cluster, partition = consumer._cluster, TopicPartition(brokers.topics[0], 0)
+
+        def find_leader():
+            cluster.request_update()
+            consumer.poll(100)
+            return cluster.leader_for_partition(partition)
+
+        until(lambda: find_leader() == STEADY)
+        edit_metadata(monkeypatch, go_back)
+        until(lambda: find_leader() == VICTIM)
 
 
 def test_periodic_refreshes_ask_only_about_the_publishers_topics(brokers, requests):
