@@ -113,8 +113,11 @@ def _undo(story, things, **selection):
 
     # Undoing a correction or a forget request makes the original fact recallable again, if its message still exists.
     decisions = {thing.label for thing in things if thing.role != "memory"}
-    for ban in story.expect.lift(lambda ban: ban.cause in decisions):
-        if ban.word in story.shown["messages"] and View.CONTEXT in ban.views:
+    lifted = story.expect.lift(lambda ban: ban.cause in decisions)
+    # A request to forget a correction also covers the fact that it replaced.
+    forgotten = {ban.word.label for ban in story.expect.bans if story.rows.get(ban.cause) == "ask to forget"}
+    for ban in lifted:
+        if ban.word in story.shown["messages"] and View.CONTEXT in ban.views and ban.cause not in forgotten:
             story.expect.has(ban.word, View.CONTEXT)
     _expect_turns_taken(story, things, View.MODELS, with_copies=True)
 
