@@ -43,9 +43,9 @@ def talk(sandbox, kind, *arguments, **options):
     return result["requests"][-1]
 
 
-def list_prompts(sandbox):
+def list_prompts(folder):
     """Return each stored prompt with its agent."""
-    with Memory(sandbox.folder, model="hashing") as memory:
+    with Memory(folder, model="hashing") as memory:
         return {
             message.text: conversation.agent
             for conversation in memory.conversations(user="local")
@@ -62,11 +62,11 @@ def test_a_projects_hooks_run_in_its_packages_and_work_trees(sandbox):
     for folder in folders:
         talk(sandbox, "claude-code", "-p", f"Tidy {folder.name}.", cwd=folder)
     agent = sandbox.mnemolog("hooks", "agent").strip()
-    assert list_prompts(sandbox) == {"Tidy cart.": agent, "Tidy src.": agent}
+    assert list_prompts(sandbox.folder) == {"Tidy cart.": agent, "Tidy src.": agent}
 
-    shutil.rmtree(sandbox.folder)
-    sandbox.mnemolog("import", sandbox.home / ".claude/projects", "--user", "local", "--data", sandbox.folder)
-    assert list_prompts(sandbox) == {"Tidy cart.": agent, "Tidy src.": agent}
+    imported = sandbox.root / "imported"
+    sandbox.mnemolog("import", sandbox.home / ".claude/projects", "--user", "local", "--data", imported)
+    assert list_prompts(imported) == {"Tidy cart.": agent, "Tidy src.": agent}
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_disabled_or_ephemeral_run_is_not_stored(sandbox, kind, command, unkep
     assert "Welsh" in talk(sandbox, kind, command, unkept, "This run is not kept.")
     assert "Welsh" not in talk(sandbox, kind, command, "This run is off.", MNEMOLOG_HOOKS="off")
     talk(sandbox, kind, command, "This run is kept.")
-    assert list(list_prompts(sandbox)) == ["This run is kept."]
+    assert list(list_prompts(sandbox.folder)) == ["This run is kept."]
 
 
 @pytest.mark.skipif(not POWERSHELL, reason="PowerShell was not tried: there is no pwsh, and TEST_POWERSHELL names none")
@@ -87,4 +87,4 @@ def test_claude_code_runs_the_hooks_in_powershell(sandbox):
     install = ["hooks", "install", "claude-code", "--shell", "powershell", "--timeout", TIMEOUT]
     assert "  & '" in sandbox.run(sandbox.root / "bin/mnemolog", *install).stdout
     talk(sandbox, "claude-code", "-p", "Grüße aus 東京.")
-    assert list(list_prompts(sandbox)) == ["Grüße aus 東京."]
+    assert list(list_prompts(sandbox.folder)) == ["Grüße aus 東京."]
