@@ -17,7 +17,7 @@ from tests.support.waiting import until
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}
 
-LAST_RELEASE = "d5fd0ebc"
+LAST_RELEASE = "c2a0942d"
 
 
 def unpack_release(commit, folder, paths=("mnemolog", "producers", "projections", "workers")):

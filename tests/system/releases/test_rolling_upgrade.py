@@ -30,11 +30,11 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_LATE_REPLIES = (LAST_RELEASE, "e61095e3", "5c20a730", "dd67c91a", "3dc87f58", "f97b024b")
+WITH_LATE_REPLIES = (LAST_RELEASE, "d5fd0ebc", "e61095e3", "5c20a730", "dd67c91a", "3dc87f58", "f97b024b")
 WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
 """The releases since 0.2.0."""
-WITH_CURRENT_VIEWS = (LAST_RELEASE, "e61095e3")
+WITH_CURRENT_VIEWS = (LAST_RELEASE, "d5fd0ebc", "e61095e3")
 WITH_CURRENT_SNAPSHOTS = (*WITH_CURRENT_VIEWS, "5c20a730")
 CLIENT = """
 import itertools, select, sys
