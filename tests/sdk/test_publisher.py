@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
+from mnemolog import MemoryEvent
 from mnemolog.cli.main import main
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.producers import NotAllowed, NotPublished, Publisher
@@ -50,9 +51,9 @@ def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Serve
         path = f"/api/v2/memory/{space}/sessions/{session}/events/"
         assert reader.get(path, headers=headers | position).json()["total"] == 40
         assert [made(outcome) for outcome in outcomes] == [f"event/{n}" for n in range(40)]
-        memory = agent.add_memory(agent="a", invoker="i", content="x", key="once")
+        memory = agent.publish(MemoryEvent(agent="a", user="i", text="x"), key="once")
         kept = agent.outcome(memory)
-        again = agent.outcome(agent.add_memory(agent="a", invoker="i", content="x", key="once"))
+        again = agent.outcome(agent.publish(MemoryEvent(agent="a", user="i", text="x"), key="once"))
         assert (made(again), isinstance(again.result, Accepted) and again.result.repeated) == (made(kept), True)
         asked = {"Authorization": f"Bearer {token}", "Mnemolog-Position": memory.position(kept)}
         assert reader.get(f"/v1/memories({made(kept)})", headers=asked).json()["content"] == "x"
@@ -63,13 +64,13 @@ def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, te
     client_id, secret, _ = bearer(server, tenant)
     other_id, other_secret, _ = bearer(server, f"{tenant}-b")
     with Publisher(server.url, client_id=other_id, client_secret=other_secret) as other:
-        theirs = made(other.outcome(other.add_memory(agent="a", invoker="i", content="x")))
+        theirs = made(other.outcome(other.publish(MemoryEvent(agent="a", user="i", text="x"))))
     with Publisher(server.url, client_id=client_id, client_secret=secret) as agent:
         refused = agent.outcome(agent.update_memory(memory_id=theirs, content="mine"))
         assert getattr(refused.result, "reason", None) == "not-found"
     agent = Publisher(server.url, tenant=f"{tenant}-b", client_id=client_id, client_secret=secret)
     with pytest.raises(NotAllowed, match="a different tenant"):
-        agent.add_memory(agent="a", invoker="i", content="x").placed()
+        agent.publish(MemoryEvent(agent="a", user="i", text="x")).placed()
     with pytest.raises(NotPublished):
         agent.close()
 

@@ -5,10 +5,10 @@ import sys
 
 _PROGRAM = """
 import contextlib, os, sys
-from mnemolog.producers import Invalid, Publisher
+from mnemolog.producers import Invalid, MemoryEvent, Publisher
 
 def add():
-    return publisher.add_memory(agent="assistant", invoker="ann", content="A note.")
+    return publisher.publish(MemoryEvent(user="ann", text="A note."))
 
 def show(*receipts):
     for outcome in publisher.outcomes(receipts, 120):

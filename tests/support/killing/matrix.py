@@ -56,10 +56,11 @@ def offsets(deployment: Deployment, load: Load) -> float:
     partition = partition_of(slot, cluster.partitions)
     neighbour = next(name for name in map(str, itertools.count()) if slot_of("other", "assistant", name) == slot)
     # This message's outcome reveals the partition's decided offset. System messages are not embedded.
-    message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "SYSTEM", "content": "hi"}
+    target = {"agent": "assistant", "invoker": neighbour, "group": "g"}
+    message = {"target": target, "parts": [{"role": "SYSTEM", "content": "hi"}]}
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
-        decided = publisher.outcome(publisher.add_message(**message), TIMEOUT).position.offset
+        decided = publisher.outcome(publisher.publish("message.add-message.v1", message), TIMEOUT).position.offset
     asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition: decided}))
     routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()
     for node in routers:

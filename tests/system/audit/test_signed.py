@@ -9,20 +9,20 @@ from pathlib import Path
 import httpx
 import pytest
 
+from mnemolog import MemoryEvent
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.producers import NotAllowed, Publisher
 from mnemolog.producers.signing import KeyFile, renewed
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.killing.processes import TIMEOUT
-from tests.support.publishing import ByOwner
 from tests.support.redis_servers import RedisServer
 from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
-MEMORY: ByOwner = {"agent": "a", "invoker": "i"}
+MEMORY = MemoryEvent(agent="a", user="i", text="likes tea")
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[SigningS
 
 
 def remembered(agent: Publisher) -> Outcome:
-    return agent.outcome(agent.add_memory(content="likes tea", **MEMORY), TIMEOUT)
+    return agent.outcome(agent.publish(MEMORY), TIMEOUT)
 
 
 def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(

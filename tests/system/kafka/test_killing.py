@@ -9,7 +9,7 @@ import httpx
 import pytest
 from kafka import KafkaAdminClient
 
-from mnemolog import Publisher
+from mnemolog import Publisher, TurnEvent
 from tests.support import qdrants
 from tests.support.brokers import Kafka
 from tests.support.killing.matrix import ACTS, strike
@@ -53,10 +53,11 @@ def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_d
 
 
 def test_published_messages_are_embedded_without_waiting_for_a_search(deployment: Deployment) -> None:
-    cluster, message = deployment.cluster, {"agent": "shop", "invoker": "ann", "group": "chat", "role": "USER"}
+    cluster = deployment.cluster
     with Publisher(cluster.servers, tenant="shops", actor="agent/shop", topic_prefix=cluster.prefix) as publisher:
         for number in range(80):
-            publisher.add_message(**message, content=f"Parcel {number} has arrived.")
+            message = {"role": "user", "text": f"Parcel {number} has arrived."}
+            publisher.publish(TurnEvent(agent="shop", user="ann", conversation="chat", messages=[message]))
 
     url = f"{deployment.qdrant.url}/collections/{deployment.app}-memories/points/count"
     query = {"filter": {"must": [{"key": "tenant", "match": {"value": "shops"}}]}}

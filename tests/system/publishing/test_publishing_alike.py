@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog import Memory
+from mnemolog import Memory, MemoryEvent, TurnEvent
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.producers import Publisher, Receipt
 from mnemolog.server.data_folder import FolderFiles
 from tests.support.brokers import Kafka
-from tests.support.publishing import ByOwner, InSession, InSpace
+from tests.support.publishing import InSession, InSpace
 from tests.support.sdk.servers import Embedded
 from tests.support.system.deciding import Deciding
 
@@ -73,11 +73,12 @@ class Script:
         done(agent.update_events(**inside, changes=[change]))
         done(agent.update_events(**inside, changes=[change]))
         done(agent.delete_event(**inside, sequence=1))
-        owner: ByOwner = {"agent": "bot", "invoker": "user-é"}
-        memory = self.made(agent.add_memory(**owner, content="likes tea", metadata={"z": [1.5, {}]}))
+        owner = {"agent": "bot", "user": "user-é"}
+        memory = self.made(agent.publish(MemoryEvent(**owner, text="likes tea", metadata={"z": [1.5, {}]})))
         done(agent.update_memory(memory_id=memory, content="likes green tea", metadata=None))
-        message = self.made(agent.add_message(**owner, group="g", role="USER", content="hello"))
-        done(agent.add_message(**owner, group="g", role="ASSISTANT", content="hello, Ann", metadata={}))
+        question, answer = {"role": "user", "text": "hello"}, {"role": "assistant", "text": "hello, Ann"}
+        message = self.made(agent.publish(TurnEvent(**owner, conversation="g", messages=[question])))
+        done(agent.publish(TurnEvent(**owner, conversation="g", messages=[question, answer])))
         done(agent.delete_message(message_id=message.removeprefix("message/")))
         done(agent.delete_memory(memory_id=memory))
         done(agent.set_retention(memory_days=30, message_days=None))

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from deploy.stack.kafka import free_port
+from mnemolog import MemoryEvent
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
@@ -40,14 +41,16 @@ def test_guarantee_9_a_killed_server_neither_loses_nor_duplicates_a_command(
         with Publisher(server.url) as agent:
             receipts = []
             for number in range(3_000):
-                receipts.append(agent.add_memory(agent="a", invoker="i", content=f"number {number}"))
+                receipts.append(agent.publish(MemoryEvent(agent="a", user="i", text=f"number {number}")))
                 if number == 1_000:  # Kill the server while most commands are still pending.
                     assert get_subject(agent.outcome(receipts[500], WAIT))
                     killing.start()
             outcomes = agent.outcomes(receipts, WAIT)
             killing.join()
             ids = [get_subject(outcome) for outcome in outcomes]
-            repeated = agent.outcome(agent.add_memory(agent="a", invoker="i", content="number 7", key=receipts[7].id))
+            repeated = agent.outcome(
+                agent.publish(MemoryEvent(agent="a", user="i", text="number 7"), key=receipts[7].id)
+            )
         assert len(set(ids)) == 3_000
         assert get_subject(repeated) == ids[7]
     finally:

@@ -26,6 +26,7 @@ from kafka.admin import (
 )
 
 from deploy.stack.kafka import free_port
+from mnemolog import MemoryEvent
 from mnemolog.cluster.qdrant import group
 from mnemolog.cluster.role import MonitoredWork, WorkerRole
 from mnemolog.domain.values.outcomes import Accepted
@@ -128,7 +129,7 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
     given = roles.options("agent")
     names = {"tenant": "acme", "actor": "agent/x", "topic_prefix": roles.cluster.prefix}
     with Publisher(roles.cluster.servers, **names, **roles.options("direct")) as direct:
-        added = direct.outcome(direct.add_memory(agent="a", invoker="i", content="text 0"), 120)
+        added = direct.outcome(direct.publish(MemoryEvent(agent="a", user="i", text="text 0")), 120)
     with Publisher(roles.cluster.servers, **names, inbox=True, **given) as agent:
         with pytest.raises(NotAllowed, match=r"memory\.commands"):
             agent.set_retention(memory_days=1)

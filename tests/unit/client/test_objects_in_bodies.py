@@ -111,7 +111,7 @@ def test_the_metadata_of_memories_and_messages_is_stored_whole(memory):
     memory.add("one", user="bob", metadata=OBJECTS)
     with memory.publisher() as publisher:
         publisher.publish(MemoryEvent(user="bob", text="two", metadata=OBJECTS))
-        publisher.add_memory(agent="assistant", invoker="bob", content="three", metadata=OBJECTS)
+        publisher.publish(MemoryEvent(agent="assistant", user="bob", text="three", metadata=OBJECTS))
         publisher.publish(TurnEvent(user="bob", conversation="chat", messages=[message]))
 
     stored = [item.metadata for item in (*memory.list(user="bob"), *chat.messages())]

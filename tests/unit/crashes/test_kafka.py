@@ -13,6 +13,7 @@ from aiokafka.errors import KafkaError
 from aiokafka.producer.sender import Sender
 from kafka import KafkaProducer
 
+from mnemolog import MemoryEvent
 from mnemolog.cluster.commands import KafkaCommands
 from mnemolog.domain.codec import encode_command, encode_outcome
 from mnemolog.domain.ports.storage import Checkpoint
@@ -175,7 +176,7 @@ def test_guarantee_2_a_publisher_ignores_the_outcome_in_an_aborted_transaction(c
             await decide_twice(cluster, log, command)
 
     with Publisher(cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix) as publisher:
-        receipt = publisher.add_memory(agent="bot", invoker="ann", content="likes tea")
+        receipt = publisher.publish(MemoryEvent(agent="bot", user="ann", text="likes tea"))
         receipt.placed()
         asyncio.run(decide(receipt.id))
         assert publisher.outcome(receipt, timeout=60).result == Rejected(Reason.HELD, "held")
@@ -287,7 +288,9 @@ def test_guarantee_3_a_gateway_returns_separate_outcomes_for_two_commands_with_t
 def test_guarantee_3_a_publisher_gives_a_key_the_same_command_id_each_time(cluster, inbox):
     options = {"tenant": "acme", "actor": "agent/planner", "topic_prefix": cluster.prefix, "inbox": inbox}
     with Publisher(cluster.servers, **options) as publisher:
-        ids = [publisher.add_memory(agent="bot", invoker="ann", content="tea", key=key).id for key in ("a", "a", "b")]
+        ids = [
+            publisher.publish(MemoryEvent(agent="bot", user="ann", text="tea"), key=key).id for key in ("a", "a", "b")
+        ]
     assert ids[0] == ids[1] != ids[2]
 
 
@@ -295,7 +298,7 @@ def test_guarantee_9_a_publisher_reports_a_command_that_the_broker_has_rejected(
     tiny = {"cleanup.policy": "delete", "message.timestamp.type": "LogAppendTime", "max.message.bytes": "500"}
     cluster = kafka.topics(1, {COMMANDS: tiny})
     with Publisher(cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix) as publisher:
-        publisher.add_memory(agent="bot", invoker="ann", content=secrets.token_hex(2_000))
+        publisher.publish(MemoryEvent(agent="bot", user="ann", text=secrets.token_hex(2_000)))
         with pytest.raises(PublishError):
             publisher.flush()
 
@@ -335,7 +338,7 @@ def test_guarantee_9_a_publisher_waits_for_all_replicas_and_retries_idempotently
         patch.object(KafkaProducer, "send", autospec=True, side_effect=KafkaProducer.send) as send,
         Publisher(cluster.servers, **options) as publisher,
     ):
-        publisher.add_memory(agent="bot", invoker="ann", content="likes tea")
+        publisher.publish(MemoryEvent(agent="bot", user="ann", text="likes tea"))
     settings = send.call_args.args[0].config
     assert (settings["acks"], settings["enable_idempotence"]) == (-1, True)
 

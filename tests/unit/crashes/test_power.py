@@ -2,7 +2,7 @@
 
 import pytest
 
-from mnemolog import Memory
+from mnemolog import Memory, MemoryEvent
 from tests.support.crashes.disk import record_flushes, write_files
 
 pytestmark = pytest.mark.unit
@@ -18,7 +18,7 @@ def read_texts(memory):
 
 def publish(memory):
     with memory.publisher() as publisher:
-        publisher.outcome(publisher.add_memory(agent="default", invoker="ann", content="Published."))
+        publisher.outcome(publisher.publish(MemoryEvent(agent="default", user="ann", text="Published.")))
 
 
 WRITES = [

@@ -64,8 +64,6 @@ def test_every_time_field_accepts_every_time_format(time):
     publisher.publish(MemoryEvent(**MEMORY, created=time, expires=time))
     publisher.publish(TurnEvent(user="ann", conversation="shop", messages=messages))
     publisher.publish("memory.add-memory.v1", {"target": owner, "parts": [{"content": "Tea", "created": time}]})
-    publisher.add_memory(**owner, content="Tea", created=time)
-    publisher.add_message(**owner, group="shop", role="USER", content="Hello", created=time)
     publisher.update_events(**session, changes=[{"sequence_id": 0, "type": "edited", "created_at": time}])
     publisher.complete_extraction(**session, through=time)
 
