@@ -86,8 +86,7 @@ it.
 ### How long commands are kept
 
 `MNEMOLOG_COMMAND_HOURS` [deletes processed commands early](../kafka/erasure.md#erase-sooner).
-With this setting, `topics check` also accepts a `retention.ms` as short as an hour. Commands are then lost if the
-sequencers are down for longer.
+You can also lower the topics' `retention.ms`, but not below a day, because unprocessed commands expire too.
 
 ### Redis Cluster
 

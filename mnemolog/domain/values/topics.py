@@ -2,8 +2,8 @@
 
 Settings use Kafka's names and values, and override broker defaults that could lose data:
 
-1. `kept_by` settings prevent records from being lost or misread. Workers refuse a topic with other values.
-2. The other `settings` ensure that erased data is physically deleted in time.
+1. `kept_by` settings prevent records from being lost or misread. Workers refuse a topic with unsafe values.
+2. `settings` also ensure that erased data is physically deleted in time.
 3. `advised` settings are applied to new topics, but are optional.
 """
 
@@ -26,8 +26,10 @@ _MAX_MESSAGE_BYTES = 8 << 20
 LARGEST_REQUEST = _MAX_MESSAGE_BYTES - 4_096
 """The maximum size of a produce request; the rest of a topic's limit is left for record overhead."""
 
+UNCLEAN_ELECTIONS: Final = "unclean.leader.election.enable"
+IN_SYNC: Final = "min.insync.replicas"
+RETENTION: Final = "retention.ms"
 
-_ESSENTIAL_SETTINGS = frozenset({"cleanup.policy", "message.timestamp.type"})
 _ADVISED: Mapping[str, str] = {
     "compression.type": "uncompressed",  # Publishers may not support the broker's default codec.
     "message.timestamp.type": "LogAppendTime",  # Avoids rejections due to producer clock skew.
@@ -50,11 +52,19 @@ class Topic:
     advised: Mapping[str, str] = field(default_factory=lambda: _ADVISED)
     optional: bool = False
     """Whether a deployment works without this topic."""
+    kept_by: Mapping[str, str] = field(default_factory=dict)
+    """The values needed to prevent lost records or wrong timestamps. The one for `retention.ms` is a minimum."""
 
-    @property
-    def kept_by(self) -> Mapping[str, str]:
-        """The settings needed to prevent lost records or wrong timestamps."""
-        return {name: value for name, value in self.settings.items() if name in _ESSENTIAL_SETTINGS}
+
+def find_lossy_settings(kept_by: Mapping[str, str], actual: Mapping[str, str]) -> dict[str, str]:
+    """Return the entries of `kept_by` that a topic's settings violate. Unknown settings are not judged."""
+    return {name: safe for name, safe in kept_by.items() if name in actual and not _is_safe(name, actual[name], safe)}
+
+
+def _is_safe(name: str, actual: str, safe: str) -> bool:
+    if name == RETENTION:
+        return not 0 <= int(actual) < int(safe)  # A negative value means no limit.
+    return actual.lower() == safe.lower()
 
 
 def _make_settings(**overrides: str | int) -> dict[str, str]:
@@ -68,6 +78,13 @@ _COMMAND_SETTINGS = _make_settings(
     retention_bytes=-1,  # A size limit could delete unread records.
     message_timestamp_type="LogAppendTime",
 )
+_COMMANDS_KEPT_BY = {
+    "cleanup.policy": "delete",
+    "message.timestamp.type": "LogAppendTime",
+    "retention.bytes": "-1",
+    RETENTION: str(_DAY_MS),  # Unread records must outlast an outage of the workers.
+    UNCLEAN_ELECTIONS: "false",
+}
 TOPICS = (
     Topic(
         COMMANDS,
@@ -76,6 +93,7 @@ TOPICS = (
         kept="deleted after 7 days",
         written_by="gateway, router, other workers, and publishers that sign or bypass the inbox",
         settings=_COMMAND_SETTINGS,
+        kept_by=_COMMANDS_KEPT_BY,
     ),
     Topic(
         FACTS,
@@ -90,6 +108,7 @@ TOPICS = (
             delete_retention_ms=48 * _HOUR_MS,
             min_cleanable_dirty_ratio="0.1",
         ),
+        kept_by={"cleanup.policy": "compact", UNCLEAN_ELECTIONS: "false"},
     ),
     Topic(
         OUTCOMES,
@@ -125,5 +144,6 @@ TOPICS = (
         written_by="agents",
         settings=_COMMAND_SETTINGS,
         optional=True,
+        kept_by=_COMMANDS_KEPT_BY,
     ),
 )

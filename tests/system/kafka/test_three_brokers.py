@@ -40,7 +40,7 @@ def three(tmp_path: Path) -> Iterator[tuple[Sequence[Broker], Cluster]]:
     except CannotStart as error:
         skip_or_fail(f"no local Kafka: {error}")
     try:
-        named = Kafka(started[0].servers).topics(_PARTITIONS, replication=3, min_insync=2)
+        named = Kafka(started[0].servers).topics(_PARTITIONS, replication=3)
         yield started, replace(named, poll=0.02, fetch_wait=20)
     finally:
         for broker in started:

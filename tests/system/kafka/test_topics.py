@@ -4,25 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shlex
 import uuid
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin import client as admin_client
 from aiokafka.protocol.metadata import MetadataRequest
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 
 from mnemolog import MemoryEvent, Publisher
 from mnemolog.cli.main import main
+from mnemolog.cluster import role
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.topics import TOPICS
+from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, TOPICS
 from mnemolog.producers import PublishError
-from mnemolog.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_topics import inspect
 from tests.support.brokers import Kafka
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 pytestmark = pytest.mark.system
 
@@ -107,6 +111,82 @@ def test_no_worker_starts_on_topics_that_would_lose_data(kafka: Kafka, topic: st
 
     with pytest.raises(Unavailable, match=f"{topic} would lose .* cleanup.policy is {setting['cleanup.policy']}"):
         asyncio.run(started())
+
+
+def change_settings(servers, topic, changes):
+    """Apply changes such as "a=1,b=2" and keep the other settings, as `kafka-configs.sh` does."""
+    pairs = [change.split("=") for change in changes.split(",")]
+    entries = [ConfigEntry(*pair, incremental_operation=AlterConfigOpType.SET) for pair in pairs]
+    admin, resource = (
+        AdminClient({"bootstrap.servers": servers}),
+        ConfigResource("topic", topic, incremental_configs=entries),
+    )
+    admin.incremental_alter_configs([resource])[resource].result()
+    until(lambda: admin.describe_configs([resource])[resource].result()[pairs[0][0]].value == pairs[0][1])
+
+
+def run_repair(message):
+    words = shlex.split(message[message.index("kafka-configs.sh") :].splitlines()[0])
+    options = ("--bootstrap-server", "--entity-name", "--add-config")
+    change_settings(*(words[words.index(option) + 1] for option in options))
+
+
+def test_guarantee_9_a_lossy_topic_is_refused_until_the_printed_command_has_been_run(kafka):
+    cluster = kafka.topics(1)
+    unclean = "unclean.leader.election.enable=true"
+    for topic, changes in [
+        (FACTS, unclean),
+        (COMMANDS, f"retention.ms=3600000,{unclean}"),
+        (INBOX, "retention.bytes=1000000,retention.ms=60000"),
+    ]:
+        change_settings(kafka.servers, cluster.topic(topic), changes)
+        with pytest.raises(Unavailable, match="would lose") as refusal:
+            asyncio.run(inspect(cluster, frozenset({topic})))
+        code, output = kafka.command("check", partitions=1, prefix=cluster.prefix, accept=["retention.ms"])
+        assert code == 1
+
+        run_repair(output if topic == INBOX else str(refusal.value))
+        until(lambda: kafka.command("check", partitions=1, prefix=cluster.prefix)[0] == 0)
+        asyncio.run(inspect(cluster, frozenset({topic})))
+
+
+@pytest.mark.parametrize(("name", "read", "written"), [("sequencer", COMMANDS, FACTS), ("router", INBOX, COMMANDS)])
+def test_guarantee_9_a_running_worker_drains_a_lossy_topic_but_does_not_write_to_one(
+    kafka, monkeypatch, name, read, written
+):
+    monkeypatch.setattr(role, "_CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(role, "_STOPPED_SECONDS", 0.2)
+    cluster = kafka.topics(1)
+    runs = []
+
+    async def work(_condition):
+        runs.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    @asynccontextmanager
+    async def open_work(*_):
+        yield work
+
+    async def change_topics():
+        settings = Settings(kafka=kafka.servers, partitions=1, topic_prefix=cluster.prefix)
+        worker = role.WorkerRole(settings, name, read, open_work)
+        running = asyncio.create_task(worker.run())
+        await until_async(lambda: runs)
+        await asyncio.to_thread(change_settings, kafka.servers, cluster.topic(read), "retention.ms=60000")
+        await until_async(lambda: worker.changed_settings)
+        await worker._check_topics(0)
+
+        unclean = "unclean.leader.election.enable=true"
+        await asyncio.to_thread(change_settings, kafka.servers, cluster.topic(written), unclean)
+        reason = await until_async(lambda: worker.conditions()[0].waiting, accept=lambda text: "would lose" in text)
+        assert [run.cancelled() for run in runs] == [True]
+
+        await asyncio.to_thread(run_repair, reason)
+        await until_async(lambda: len(runs) == 2)
+        await worker.stop()
+        await running
+
+    asyncio.run(change_topics())
 
 
 def test_no_worker_starts_without_its_topics(kafka: Kafka, prefix: str) -> None:

@@ -42,12 +42,12 @@ secretGenerator:
     files: [token-key]
 patches:  # Uncomment the first two if your managed services need them.
   # Options for Confluent Cloud (see docs/kafka/setup.md for other services). Without them, the job fails and rollout.sh
-  # stops. Omit --min-insync for MSK Serverless and Redpanda.
+  # stops.
   # - target: {kind: Job, name: topics}
   #   patch: |
   #     - op: replace
   #       path: /spec/template/spec/containers/0/args
-  #       value: [mnemolog, topics, create, --replication, "3", --min-insync, "2",
+  #       value: [mnemolog, topics, create, --replication, "3",
   #               --accept, compression.type, --accept, min.cleanable.dirty.ratio]
   # Opens ports that the base policy blocks. Aiven assigns each service its own five-digit port.
   # - target: {kind: NetworkPolicy, name: servers}

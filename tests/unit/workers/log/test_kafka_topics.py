@@ -20,6 +20,7 @@ from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit
 
+UNCLEAN = "unclean.leader.election.enable"
 CLUSTER = Cluster("unused", partitions=2)
 UNKNOWN, FORBIDDEN = UnknownTopicOrPartitionError.errno, TopicAuthorizationFailedError.errno
 
@@ -84,14 +85,16 @@ def admin(monkeypatch):
     admin = AsyncMock()
     monkeypatch.setattr(Cluster, "admin", lambda _: admin)
     monkeypatch.setattr(kafka_topics, "_POLL_SECONDS", 0)
+    kafka_topics._warn_once.cache_clear()
     monkeypatch.setattr(kafka_topics, "time", SimpleNamespace(monotonic=count().__next__))
     return admin
 
 
-def describe(admin, name, *, partitions=2, code=0, settings_code=0):
+def describe(admin, name, *, partitions=2, code=0, settings_code=0, settings=()):
     """Let the cluster have one topic, whose records Kafka deletes."""
     topic = {"topic": name, "error_code": code, "partitions": [{"replicas": [1]}] * partitions}
     entries = [("cleanup.policy", "delete", False, 1), ("message.timestamp.type", "LogAppendTime", False, 1)]
+    entries += [(setting, value, False, 1) for setting, value in dict(settings).items()]
     admin.describe_topics.return_value = [topic]
     admin.describe_configs.return_value = [SimpleNamespace(resources=[(settings_code, "", 2, name, entries)])]
 
@@ -102,6 +105,11 @@ def describe(admin, name, *, partitions=2, code=0, settings_code=0):
         (COMMANDS, OUTCOMES, {}, f"^Kafka at unused has no topic {COMMANDS},"),
         (COMMANDS, COMMANDS, {"partitions": 3}, "has 3 partitions, not 2"),
         (FACTS, FACTS, {}, "cleanup.policy is delete, but must be compact"),
+        (FACTS, FACTS, {"settings": {UNCLEAN: "true"}}, f"--add-config cleanup.policy=compact,{UNCLEAN}=false$"),
+        (COMMANDS, COMMANDS, {"settings": {UNCLEAN: "TRUE"}}, f"--add-config {UNCLEAN}=false$"),
+        (COMMANDS, COMMANDS, {"settings": {"retention.bytes": str(1 << 40)}}, "--add-config retention.bytes=-1$"),
+        (INBOX, INBOX, {"settings": {"retention.bytes": "0"}}, "--add-config retention.bytes=-1$"),
+        (INBOX, INBOX, {"settings": {"retention.ms": "86399999"}}, "must be at least 86400000"),
         (COMMANDS, COMMANDS, {"code": UNKNOWN}, "cannot list the topics"),
         (COMMANDS, COMMANDS, {"settings_code": UNKNOWN}, "cannot list the topics"),
     ],
@@ -125,6 +133,16 @@ async def test_a_usable_topic_is_accepted_with_a_warning_if_its_settings_are_hid
     describe(admin, name, **description)
     await inspect(CLUSTER, frozenset({name}))
     assert ("no permission to read its settings" in caplog.text) is warns
+
+
+@pytest.mark.parametrize("retention", ["86400000", "-1", str(2**63 - 1)])
+@story
+async def test_a_hidden_setting_is_reported_once_and_a_long_retention_is_accepted(admin, caplog, retention):
+    for name in (COMMANDS, INBOX, COMMANDS):
+        describe(admin, name, settings={"retention.ms": retention, "retention.bytes": None})
+        await inspect(CLUSTER, frozenset({name}))
+    assert len(caplog.messages) == 2
+    assert caplog.text.count(f"setting {UNCLEAN},") == caplog.text.count("setting retention.bytes,") == 1
 
 
 @story
