@@ -10,10 +10,9 @@ from collections import defaultdict
 from operator import attrgetter
 from typing import NamedTuple
 
-from mnemolog.client.importer.page_forms import PageUnits
 from mnemolog.client.importer.report import ImportReport, quote
 from mnemolog.client.importer.restating import remove_headings, remove_layout
-from mnemolog.client.importer.stored_units import BY_SECTION, FORM, StoredUnits, is_reworded, make_key
+from mnemolog.client.importer.stored_units import BY_SECTION, FORM, PageUnits, StoredUnits, is_reworded, make_key
 from mnemolog.client.importer.units.unit import Unit
 from mnemolog.client.models import Entry
 

@@ -2,7 +2,6 @@
 
 1. Memories are identified by key, and are kept in sync with the export until someone corrects or retires them.
 2. A memory is retired if it was removed from its Markdown file, or has expired in the export.
-3. A shared table row may replace an earlier format, and inherits its pin, correction or retirement.
 
 The `_plan_…` methods return the row to write, or None if there is nothing to write.
 """
@@ -21,8 +20,8 @@ from mnemolog.client.importer.items import (
     ExportedMemory,
 )
 from mnemolog.client.importer.report import quote
+from mnemolog.client.importer.shared_rows import SharedRow, SharedRows
 from mnemolog.client.importer.shared_tables import FailedRows, SharedTables
-from mnemolog.client.importer.table_forms import ChosenRow, SharedRow, TableForms
 from mnemolog.client.importer.target import (
     AGENT,
     BATCH_ITEMS,
@@ -64,7 +63,6 @@ class MemoryWriter:
         # For shared tables:
         self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
         self._shared_rows: set[tuple[str, str, str]] = set()  # (agent, key, text)
-        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # old rows and their replacements
         self.failed_rows = FailedRows()
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
@@ -72,7 +70,7 @@ class MemoryWriter:
         self._origins.add((user, agent, origin))
 
     def add_memory(self, item: ExportedMemory) -> None:
-        """Queue a memory for the next batch. Shared rows wait for `write_tables`, which chooses their format."""
+        """Queue a memory for the next batch. Shared rows wait for `write_tables`, which needs whole tables."""
         if item.user == SHARED and item.forms:
             self._waiting_rows[item.agent].setdefault(item.table, []).append(SharedRow(item, item.forms))
             return
@@ -80,25 +78,22 @@ class MemoryWriter:
         if item.former_key:  # `former_key` is only set for memories from Markdown files.
             self._origins_by_memory[_identify(item)].add(item.metadata[ORIGIN])
             self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
-        self._queue(item, former=item)
+        self._queue(item)
 
-    def write_tables(self, *, new_form: bool) -> None:
+    def write_tables(self) -> None:
         """Store the shared rows, and then retire the outdated versions that they replace."""
         for agent, rows_by_table in self._waiting_rows.items():
-            forms = TableForms(self._target, agent, new_form=new_form)
+            shared_rows = SharedRows(self._target, agent)
             tables = SharedTables(self._target, agent, self.failed_rows)
             for rows in rows_by_table.values():
-                for row in forms.choose(rows):
-                    self._add_shared_row(row, tables)
+                for item in shared_rows.list_memories(rows):
+                    self._add_shared_row(item, tables)
 
             self.flush()
-            self._retire_old_rows()
             tables.finish()
 
-    def _add_shared_row(self, chosen: ChosenRow, tables: SharedTables) -> None:
-        item, former, is_tracked = chosen
-        if is_tracked:
-            tables.add_row(item, former.key)
+    def _add_shared_row(self, item: ExportedMemory, tables: SharedTables) -> None:
+        tables.add_row(item)
 
         if not item.expires:
             # Skip duplicates, which may differ in another column and would overwrite each other on every import.
@@ -107,12 +102,12 @@ class MemoryWriter:
                 return
             self._shared_rows.add((item.agent, item.key, item.text))
 
-        row = self._queue(item, former)
-        if row is not None and is_tracked:
+        row = self._queue(item)
+        if row is not None:
             tables.new_keys.add(item.key)
             row["metadata"] = row["metadata"] | {TABLE: item.table}
 
-    def _queue(self, item: ExportedMemory, former: ExportedMemory) -> Row | None:
+    def _queue(self, item: ExportedMemory) -> Row | None:
         """Count a memory, and return its queued row if it needs to be written. Invalid memories are reported."""
         # Flush the batch if it is full or already contains this key, so that the item is compared with the latest
         # stored version.
@@ -125,7 +120,7 @@ class MemoryWriter:
 
         place = f"memory {item.key[:100]!r}"
         try:
-            row = self._plan_new_form(item, former, has_expired=has_expired)
+            row = self._plan_memory(item, has_expired=has_expired)
         except Invalid as error:
             self._report.add_problem(f"{place}: {error}")
             self.failed_rows.add_rejected(item.table, item.metadata)
@@ -136,42 +131,6 @@ class MemoryWriter:
         if row is not None:
             self._pending[_identify(item)] = place, row
         return row
-
-    def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
-        """Plan the write for a row that may be stored in an older format, preserving its pin and any manual edits."""
-        if item.text == former.text:
-            return self._plan_memory(item, has_expired=has_expired)
-
-        old = self._find_memory(former, former.key)
-        if old is None or old.text != former.text:
-            was_edited = item.key != former.key and (old is not None or self._is_retired(former, [former.key]))
-            if was_edited and self._find_memory(item, item.key) is None:
-                self._report.add_kept(
-                    f"{quote(item.text)} was corrected or retired here, so it is not imported. Change its file too"
-                )
-                return None
-            return self._plan_memory(item, has_expired=has_expired)
-
-        if has_expired:
-            self._superseded.append(old)
-            return None
-
-        # The row was stored in an older format and has not been edited. Update it in place if the key is the same, and
-        # otherwise replace it.
-        self._old_rows.setdefault(old.id, (old, []))[1].append(item)
-        row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
-        return row | {"pinned": True} if row and old.pinned else row
-
-    def _retire_old_rows(self) -> None:
-        self._report.add_new_forms(len(self._old_rows), "tables")
-        for old, items in self._old_rows.values():
-            is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
-            if is_current or (self._target.writes and not all(self._find_memory(item, item.key) for item in items)):
-                continue
-            if self._target.retire(old, lost_text="") and old.pinned:
-                for item in items:
-                    self._report.add_moved_pin(old.text, item.text)
-        self._old_rows.clear()
 
     def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Return the row to write, or None if no write is needed.

@@ -7,10 +7,8 @@ from os.path import commonprefix
 from pathlib import PurePath
 
 from mnemolog.client.importer.items import Project, Skipped
-from mnemolog.domain.text.plurals import format_count
 
 MAX_LISTED = 100
-_LISTED_FILES = 3
 _QUOTED_CHARACTERS = 200
 
 
@@ -88,26 +86,6 @@ class ImportReport:
     def add_shared_columns(self, file: str, columns: list[str]) -> None:
         """Record which columns of a table are included in shared memories."""
         self.shared_columns[file] = list(dict.fromkeys([*self.shared_columns.get(file, []), *columns]))
-
-    def add_earlier_forms(self, files: list[str], benefit: str) -> None:
-        """Report files that keep an earlier release's format, and explain how to upgrade them."""
-        if not files:
-            return
-        names = ", ".join(files[:_LISTED_FILES])
-        if len(files) > _LISTED_FILES:
-            names += f" and {len(files) - _LISTED_FILES:,} more"
-        self.notices.append(
-            f"kept the form in which an earlier release imported {names}. To {benefit}, import again with --new-form"
-        )
-
-    def add_new_forms(self, count: int, sources: str = "files") -> None:
-        """Report that memories from an earlier release were replaced, although their `sources` are unchanged."""
-        if count:
-            memories = format_count(count, "shared memory")
-            self.notices.append(
-                f"this import replaces {memories} from {sources} with new forms. No answer becomes outdated."
-                " Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
-            )
 
     def add_moved_pin(self, old_text: str, new_text: str) -> None:
         """Report a pin that moved to its rule's new wording."""

@@ -39,10 +39,10 @@ class SharedPages:
                 altered += markdown.hide_comments(self._items.pop(page), page.lines)
         return altered
 
-    def write(self, target: Target, agent: str, damaged_origins: Collection[str], *, new_form: bool) -> None:
+    def write(self, target: Target, agent: str, damaged_origins: Collection[str]) -> None:
         """Sync an agent's shared memories with the pages."""
         if self._items:
             # Import lazily, because loading the parser is slow.
             from mnemolog.client.importer.handbook_writer import write_handbook
 
-            write_handbook(target, agent, self._items, damaged_origins, new_form=new_form)
+            write_handbook(target, agent, self._items, damaged_origins)

@@ -5,20 +5,20 @@ from __future__ import annotations
 from dataclasses import replace
 
 from mnemolog.client.importer.fields import hash_text
-from mnemolog.client.importer.items import ORIGIN
+from mnemolog.client.importer.items import ORIGIN, Page
 from mnemolog.client.importer.target import RETIRED_BY_IMPORT, Target
+from mnemolog.client.importer.units.unit import Unit
 from mnemolog.client.models import Entry
 from mnemolog.domain.sharing import SHARED
 
+PageUnits = dict[Page, dict[str, Unit]]
+"""Maps each page to its units, which are indexed by key."""
 FOLDERS = "folders"
-"""The metadata key for a page's `folders`, joined by spaces. Release 0.5.0 did not store it."""
+"""The metadata key for a page's `folders`, joined by spaces."""
 FOLDER_LABEL = "folder_label"
 """The metadata key for a unit's folder prefix. A page keeps its prefix if it is later imported alone."""
-FORM = "form"
-"""The metadata key for how a page was split. Releases up to 0.6.0 did not store it."""
-# The values of `FORM`: by paragraph as in release 0.7.0, and by section for new pages.
-BY_PARAGRAPH = 2
-BY_SECTION = 3
+FORM, BY_SECTION = "form", 3
+"""The metadata key for how a page was split, and its value. See `earlier_forms.py` for memories without that value."""
 _KEY_PREFIX = "notes/"
 _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", ORIGIN, FOLDERS, FORM)}
 """Maps field names in a memory's history to the metadata keys that `_recover_origin` restores."""

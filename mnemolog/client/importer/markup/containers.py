@@ -94,7 +94,7 @@ def label_containers(
 ) -> LabelledPage:
     """Replace a page's container tags with label lines.
 
-    `by_paragraph` reproduces the output of release 0.7.0, where steps are unnumbered and a label may include a
+    With `by_paragraph`, steps are unnumbered and a label may include a
     description.
     """
     text = text.replace(LABEL_SIGN, "").replace(NUMBER_SIGN, "")

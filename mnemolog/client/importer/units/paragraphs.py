@@ -1,4 +1,4 @@
-"""Make one unit per passage. This form is used for users' own MDX pages, and for shared pages from release 0.7.0.
+"""Make one unit per passage. This form is used for users' own MDX pages.
 
 Memories are identified by their text, so this module's output must not change.
 """

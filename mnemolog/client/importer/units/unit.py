@@ -44,13 +44,8 @@ class Unit(NamedTuple):
 
     @property
     def text_without_labels(self) -> str:
-        """The text as release 0.6.0 stored it: without the file's name, the folder and the containers' labels."""
+        """The text without the file's name, the folder and the containers' labels, which a correction may leave out."""
         return self._replace(name="", containers=(), folder="").text
-
-    @property
-    def text_without_title(self) -> str:
-        """The text as release 0.5.0 stored it: only the headings and the body."""
-        return Unit("", self.headings, self.body).text
 
     def keep_paragraphs(self, paragraphs: Sequence[str]) -> Unit:
         """Return the unit with only these paragraphs, marked as incomplete."""

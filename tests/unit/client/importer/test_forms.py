@@ -1,4 +1,6 @@
-"""Imported table rows keep their subject, and old imports keep their format until the user upgrades them."""
+"""Imported table rows keep their subject, and an import over an earlier form duplicates nothing."""
+
+import re
 
 import pytest
 
@@ -130,37 +132,50 @@ def test_a_dry_run_lists_the_shared_columns_and_a_personal_import_rejects_other_
 
 
 @pytest.mark.parametrize("name", ["faq.csv", "renamed.csv"])
-def test_a_previously_imported_table_shares_new_columns_only_on_request(site, name):
+def test_a_table_of_an_earlier_form_is_refused_until_its_rows_are_erased(site, name):
     site.add_table_of_0_7([("Peru", "Dogs?", "Yes."), ("Peru", "Cats?", "No."), ("Peru", "Bar?", "At six.")])
-    site.memory.update(site.find("Dogs").id, pinned=True)
     site.memory.retire(site.find("Cats").id)
     site.memory.update(site.find("Bar").id, text="At ten.")
     table = (site.folder / "faq.csv").rename(site.folder / name).read_text()
 
-    report = site.share(name, f"{table}\nChile,Pool?,No.")
-    assert "share 'Country', import again with --new-form" in report.notices[0]
-    assert site.list_texts() == ["At ten.", "Dogs?: Yes.", "Pool?: No."]
+    (problem,) = site.share(name, f"{table}\nChile,Pool?,No.").problems
+    assert "'Country'" in problem
+    assert site.list_texts() == ["At ten.", "Dogs?: Yes."]
 
-    site.share(new_form=True)
+    for identifier in re.search(r"`mnemolog erase memory (.*?)`", problem)[1].split():
+        site.memory.delete(identifier)
+    report = site.share()
+    assert (report.problems, report.kept) == ([], 2)
     assert site.list_texts() == ["At ten.", "Country: Chile / Pool?: No.", "Country: Peru / Dogs?: Yes."]
-    assert site.list_texts(pinned=True) == ["Country: Peru / Dogs?: Yes."]
 
 
 @pytest.mark.parametrize("name", ["Pay", "Renamed"])
-def test_a_page_imported_by_an_older_release_keeps_its_format_until_upgraded(site, name):
+def test_a_page_of_an_earlier_form_is_refused_while_it_would_undo_an_edit(site, name):
     site.add_page_of_0_7("Pay", ["It is monthly.", "Fax us.", "Ask Bob."])
     site.memory.update(site.find("monthly").id, pinned=True)
     site.memory.retire(site.find("Fax").id)
     site.memory.update(site.find("Bob").id, text="Ask Eve.")
     (site.folder / "Pay.md").rename(site.folder / f"{name}.md")
 
-    assert "--new-form" in site.share("New.md", "One.\n\nTwo.").notices[0]
-    assert "Make the same change in the file" in site.share(new_form=True).notices[0]
-    assert site.list_texts() == ["Ask Eve.", "New: One.\n\nTwo.", f"{name}: It is monthly."]
+    problems = site.share("New.md", "One.\n\nTwo.").problems
+    assert ["Make the same change in the file" in problem for problem in problems] == [True, True]
+    assert site.list_texts() == ["Ask Eve.", "New: One.\n\nTwo.", "Pay: It is monthly."]
 
-    site.share(f"{name}.md", "It is monthly.\n\nAsk Eve.", new_form=True)
+    assert site.share(f"{name}.md", "It is monthly.\n\nAsk Eve.").problems == []
     section = f"{name}: It is monthly.\n\nAsk Eve."
     assert (site.list_texts(), site.list_texts(pinned=True)) == (["New: One.\n\nTwo.", section], [section])
+
+
+def test_a_moved_page_of_an_earlier_form_is_replaced_but_a_similar_one_is_kept(site):
+    site.add_page_of_0_7("Peru", ["Dogs may come.", "Cats pay 3."])
+    site.add_page_of_0_7("Chile", ["Dogs may come."])
+    moved = site.folder / "checkout"
+    moved.mkdir()
+    (site.folder / "Peru.md").rename(moved / "Peru.md")
+    site.folder = moved
+
+    assert site.share().retired == 2
+    assert site.list_texts() == ["Chile: Dogs may come.", "Peru: Dogs may come.\n\nCats pay 3."]
 
 
 def write_paragraphs(*words):

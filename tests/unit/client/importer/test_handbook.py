@@ -206,20 +206,17 @@ def test_the_first_import_after_an_upgrade_reports_what_it_replaces(memory, tmp_
     memory.update(find(memory, "order").id, pinned=True)
     memory.update(find(memory, "30 days").id, text="You get 25 days.")
 
-    notices = " ".join(share(memory, tmp_path, write=False).notices)
-    for words in (
-        "replaces 2 shared",
-        "MNEMOLOG_KEEP_GIVEN",
-        "its pin moves",
-        "25 days",
-    ):
-        assert words in notices
+    preview = share(memory, tmp_path, write=False)
+    (problem,) = preview.problems
+    assert "leave.md was not imported" in problem
+    assert "its pin moves" in " ".join(preview.notices)
 
-    share(memory, tmp_path)
+    assert share(memory, tmp_path) == preview
     assert list_texts(memory) == [CONDITIONS, LUNCH, "You get 25 days."]
     assert list_texts(memory, pinned=True) == [CONDITIONS, LUNCH]
-    again = share(memory, tmp_path)
-    assert (again.new_memories, again.retired, again.kept, len(again.notices)) == (0, 0, 1, 1)
+
+    assert share(memory, tmp_path, leave="---\ntitle: UK\n---\nYou get 25 days.").problems == []
+    assert list_texts(memory) == [CONDITIONS, LUNCH, "UK: You get 25 days."]
 
 
 def test_reimporting_a_list_does_not_restore_an_item_retired_under_an_older_release(memory, tmp_path):
@@ -227,8 +224,8 @@ def test_reimporting_a_list_does_not_restore_an_item_retired_under_an_older_rele
     memory.retire(find(memory, "photo").id)
     before = list_texts(memory)
 
-    (notice,) = share(memory, tmp_path).notices
-    assert "shop.md is not updated" in notice
+    (problem,) = share(memory, tmp_path).problems
+    assert "shop.md was not imported" in problem
     assert list_texts(memory) == before
 
     without_photo = CONDITIONS.removesuffix("\n- a photo was sent")

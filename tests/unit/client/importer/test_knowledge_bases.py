@@ -171,21 +171,19 @@ def test_shared_rows_include_the_question_but_personal_rows_keep_only_the_text(m
     assert list_texts(memory, "ann") == ["new", "old", "twice"]
 
 
-def test_upgrading_old_rows_adds_their_questions_and_keeps_their_pins(memory, tmp_path):
+def test_rows_that_were_stored_without_their_questions_are_not_duplicated(memory, tmp_path):
     (tmp_path / "faq.csv").write_text("id,question,text\n,Dogs?,Yes.\n,Pool?,Yes.\n,Cats?,No.\nq4,Bar?,At six.")
     import_items(memory, [replace(row, forms=None) for row in read_exports([tmp_path])], user=SHARED)
+    memory.retire(next(entry.id for entry in memory.list(user=SHARED) if entry.text == "No."))
+
+    (problem,) = bring(memory, tmp_path, {}).problems
+    assert list_texts(memory) == ["At six.", "Yes."]
+
     for entry in memory.list(user=SHARED):
-        memory.retire(entry.id) if entry.text == "No." else memory.update(entry.id, pinned=True)
-
-    assert "--new-form" in bring(memory, tmp_path, {}).notices[0]
-    assert list_texts(memory) == list_texts(memory, pinned=True) == ["At six.", "Yes."]
-
-    preview = bring(memory, tmp_path, {}, write=False, new_form=True)
-    assert bring(memory, tmp_path, {}, new_form=True) == preview
-    assert "its pin moves" in " ".join(preview.notices)
-    assert list_texts(memory) == list_texts(memory, pinned=True) == ["Bar?: At six.", "Dogs?: Yes.", "Pool?: Yes."]
-    again = bring(memory, tmp_path, {})
-    assert (again.new_memories, again.retired) == (0, 0)
+        assert entry.id in problem
+        memory.delete(entry.id)
+    assert bring(memory, tmp_path, {}).problems == []
+    assert list_texts(memory) == ["Bar?: At six.", "Dogs?: Yes.", "Pool?: Yes."]
 
 
 def share_as_released(memory, path, paragraphs):
@@ -207,13 +205,12 @@ def test_pins_corrections_and_retirements_survive_a_page_format_upgrade(memory, 
     memory.update(corrected.id, text="Ask Eve.")
     memory.retire(retired.id)
 
-    preview = bring(memory, tmp_path, {}, write=False)
-    assert bring(memory, tmp_path, {}) == preview
-    assert "new forms" in " ".join(preview.notices)
+    assert len(bring(memory, tmp_path, {}).problems) == 2
+    assert list_texts(memory) == ["Ask Eve.", pinned.text]
+
+    assert bring(memory, tmp_path, {"Germany.md": f"## Leave\n\n{paragraphs[0]}"}).problems == []
     assert list_texts(memory) == ["Ask Eve.", f"Germany / Leave: {RULE}"]
     assert list_texts(memory, pinned=True) == [f"Germany / Leave: {RULE}"]
-    again = bring(memory, tmp_path, {})
-    assert (again.new_memories, again.retired, again.kept) == (0, 0, 2)
 
 
 @pytest.mark.parametrize("renamed", ["never", "before", "after"])
@@ -236,14 +233,13 @@ def test_messages_erased_from_the_end_of_a_chat_are_not_reimported(memory, tmp_p
         assert [message.text for message in chat.messages()] == lines[:2] + lines[4:count]
 
 
-def test_a_format_upgrade_marks_only_answers_that_quote_a_comment_as_outdated(memory, tmp_path):
+def test_replacing_an_earlier_form_makes_no_answer_outdated(memory, tmp_path):
     def answer(text):
         given = [{"id": entry.id, "version": entry.version} for entry in memory.list(user=SHARED)]
         memory.conversation(text, user="ann").add("assistant", text, given=given)
 
     share_as_released(memory, tmp_path / "Germany.md", [f"{RULE} <!-- Or 35 days. -->", "![30 days](calendar.png)"])
     answer("It is 30 days.")
-    answer("It is 35 days.")
     assert bring(memory, tmp_path, {}).retired == 2
 
     answer("In Germany, you get 30 days.")
@@ -251,7 +247,7 @@ def test_a_format_upgrade_marks_only_answers_that_quote_a_comment_as_outdated(me
     assert bring(memory, tmp_path, {}).retired == 1
 
     items = memory.context("How many days?", user="ann", include=["messages"], threshold=0).items
-    assert (len(items), [item.text for item in items if item.outdated]) == (3, ["It is 35 days."])
+    assert (len(items), [item.text for item in items if item.outdated]) == (2, [])
 
 
 def test_a_context_shows_the_file_name_of_a_personal_note(memory, tmp_path):

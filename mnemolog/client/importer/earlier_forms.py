@@ -1,0 +1,126 @@
+"""Find the pages that contain a shared memory which was stored paragraph by paragraph, as 0.7.0 and earlier did.
+
+Such a memory has another key than the section that contains it, so it can only be recognised by its words. An import
+replaces it with that section. If it was corrected or retired, the section would undo that edit, so the page is refused.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
+
+from mnemolog.client.importer.items import ORIGIN, Page
+from mnemolog.client.importer.markup.comments import VisibleText
+from mnemolog.client.importer.report import ImportReport, quote
+from mnemolog.client.importer.restating import remove_headings
+from mnemolog.client.importer.stored_units import (
+    BY_SECTION,
+    FORM,
+    PageUnits,
+    StoredUnits,
+    is_from_page,
+    is_reworded,
+    list_folders,
+)
+from mnemolog.client.importer.units.unit import PART_NAME, Unit
+from mnemolog.client.models import Entry
+from mnemolog.domain.text.page_subjects import name_subject
+
+_WORD = re.compile(r"[^\W_]+")
+
+
+class _PageWords:
+    """The words of a page and of its units."""
+
+    def __init__(self, page: Page, units: Mapping[str, Unit]) -> None:
+        self._page = page
+        self._units = units
+
+    @cached_property
+    def _unit_words(self) -> dict[str, tuple[list[str], set[str]]]:
+        return {key: (words := _WORD.findall(unit.text), set(words)) for key, unit in self._units.items()}
+
+    @cached_property
+    def _source(self) -> str:
+        return _join_words("\n".join(self._page.lines))
+
+    def find_keys(self, text: str) -> list[str]:
+        """Return the keys of the units that together contain all lines of a text, or nothing if a line is missing."""
+        keys: dict[str, None] = {}
+        for words in filter(None, map(_WORD.findall, VisibleText(PART_NAME.sub("", text)).text.splitlines())):
+            matches = [
+                key
+                for key, (unit_words, distinct) in self._unit_words.items()
+                if distinct.issuperset(words) and _is_subsequence(words, unit_words)
+            ]
+            if not matches:
+                return []
+            if keys.keys().isdisjoint(matches):
+                keys[matches[0]] = None
+        return list(keys)
+
+    def has_source(self, body: str) -> bool:
+        """Return whether the file contains a text as it is written, including any markup that units leave out."""
+        return bool(_WORD.search(body)) and all(_join_words(line) in self._source for line in body.splitlines())
+
+
+class EarlierForms:
+    """Compares memories of an earlier form with the pages of an import."""
+
+    def __init__(self, pages: PageUnits) -> None:
+        self._words = {page: _PageWords(page, units) for page, units in pages.items()}
+        self._pages_by_origin = {page.origin: page for page in pages}
+
+    def find(self, entry: Entry) -> dict[Page, list[str]]:
+        """Return the pages that contain a memory of an earlier form, each with the keys of the units that do."""
+        if entry.metadata.get(FORM) == BY_SECTION:
+            return {}
+
+        source = str(entry.metadata.get("source"))
+        own_page = self._pages_by_origin.get(entry.metadata[ORIGIN])
+        found = {}
+        for page in [own_page] if own_page else self._words:
+            words = self._words[page]
+            if own_page or page.imported_folder in list_folders(entry):
+                # The text starts with the file's name, which may have changed.
+                keys = words.find_keys(entry.text.removeprefix(name_subject(source)))
+                if keys or words.has_source(remove_headings(entry.text, entry.metadata.get("section"))):
+                    found[page] = keys
+            # From another path, only a title or a file name shows that this is the same page.
+            elif (FORM in entry.metadata or page.source == source) and (keys := words.find_keys(entry.text)):
+                found[page] = keys
+        return found
+
+    def find_keys(self, entry: Entry) -> list[str]:
+        """Return the keys of the units that replace a memory of an earlier form."""
+        return [key for keys in self.find(entry).values() for key in keys]
+
+
+def refuse_edited_pages(pages: PageUnits, stored: StoredUnits, report: ImportReport) -> set[Page]:
+    """Report and return the pages that would bring back a corrected or retired memory of an earlier form."""
+    earlier = EarlierForms(pages)
+    refused = set()
+    for entry in [*filter(is_reworded, stored.imported), *filter(is_from_page, stored.retired_by_hand)]:
+        if entry.metadata.get(FORM) == BY_SECTION:
+            continue
+        original = stored.recover_text(entry)
+        for page in earlier.find(original):
+            if entry.key not in pages[page]:  # Otherwise the unit is unchanged, and the writer keeps the edit.
+                refused.add(page)
+                report.add_problem(
+                    f"{page.path} was not imported, because it would bring back {quote(original.text)}, which was"
+                    f" {'retired' if entry.retired else 'corrected'} here. Make the same change in the file, or erase"
+                    f" memory {entry.id}. Then import again"
+                )
+    return refused
+
+
+def _join_words(text: str) -> str:
+    """Return a text's words with a space around each, so that `in` matches only whole words."""
+    return " ".join(["", *_WORD.findall(text), ""])
+
+
+def _is_subsequence(part: Sequence[str], whole: Iterable[str]) -> bool:
+    rest = iter(whole)
+    return all(word in rest for word in part)  # `in` consumes the iterator, so the words must appear in order.
