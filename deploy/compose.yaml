@@ -254,7 +254,7 @@ services:
     build:
       <<: *build
       target: demo
-    command: [mnemolog, demo, --url, "http://gateway:8080"]
+    command: [mnemolog, demo, --to, "http://gateway:8080"]
     restart: "no"
     depends_on:
       gateway: {condition: service_healthy}

@@ -141,7 +141,6 @@ class Turn {
     else if (questionId) this.state = await this.#resume(questionId, prompt);
     else this.state = await this.#send("POST", [], { ...prompt, question, edits });
 
-    if (!this.state.seen) throw new Error("withMemory needs a server of mnemolog 0.8.0 or newer");
     if (this.state.question.withdrawn || this.state.answer?.withdrawn) throw new NoAnswer("withdrawn");
     this.openCalls = new Set(this.state.calls.map((call) => call.id));
   }

@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from mnemolog.arguments import Name
 from mnemolog.client.models import Json
-from mnemolog.client.requests import ClientRequest, Name, make_request
+from mnemolog.client.requests import ClientRequest, make_request
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 

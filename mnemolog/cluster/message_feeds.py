@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import cast
 
 from mnemolog.cluster.clients import cluster
 from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.projections.qdrant_index.index import QdrantVectors
@@ -20,7 +18,6 @@ from mnemolog.providers.embedding_model import LazyIndex
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
-_log = logging.getLogger(__name__)
 _RETRY_SECONDS = 0.5
 
 
@@ -43,34 +40,12 @@ class MessageFeeds:
         self._index = index
         self._embedder = embedder
         self._feeds: dict[int, MessageFeed] = {}
-        self._is_prepared = False
-        self._preparing = asyncio.Lock()
-        self._trouble = ""  # the last error, so that it is logged once
-
-    async def prepare(self) -> bool:
-        """Prepare the feeds, and return whether they can start.
-
-        If an earlier release created the collection, this sets the feeds' starting point. Failures are only logged, so
-        that they don't delay erasures.
-        """
-        if self._is_prepared or not self._index.ready or not self._settings.embeds_all_messages():
-            return self._is_prepared
-
-        try:
-            async with self._preparing:
-                await self._get_index().skip_earlier_messages(self._log, self._settings.partitions)
-            self._is_prepared = True
-        except Unavailable as error:
-            if self._trouble != str(error):
-                _log.warning("cannot embed messages: %s; retrying", error)
-            self._trouble = str(error)
-        return self._is_prepared
 
     async def run(self, condition: PartitionHealth) -> None:
         """Embed a partition's messages until cancelled. `condition` reports its indexer's progress."""
         if not self._settings.embeds_all_messages():
             await asyncio.Future()  # Wait until cancelled: returning would end the partition's indexer, too.
-        while not await self.prepare():  # noqa: ASYNC110 -- there is no event to wait for
+        while not self._index.ready:  # noqa: ASYNC110 -- there is no event to wait for
             await asyncio.sleep(_RETRY_SECONDS)
 
         partition = condition.partition

@@ -22,7 +22,7 @@ def make_probe(agent: str, invoker: str) -> Undo:
 
 
 def is_probe(command: Command) -> bool:
-    """Return whether a command is a probe. Gateways up to 0.6.0 probe with `DeleteMessage`, which has no owner."""
+    """Return whether a command is a probe. Logs from 0.6.0 and earlier have probes of type `DeleteMessage`."""
     if isinstance(command, DeleteMessage):
         identifier = parse_id(command.target.message)
         return identifier is not None and time_in(identifier) == 0

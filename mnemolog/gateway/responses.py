@@ -34,8 +34,8 @@ def answer_no_content() -> Response:
 
 
 _API = "/api/v2"
-_NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())}) - {"audit"}
-"""The path prefixes whose errors follow RFC 9457. `/audit` keeps its original error format."""
+_NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())})
+"""The path prefixes whose errors follow RFC 9457."""
 PROBLEM = "application/problem+json"
 
 
@@ -73,17 +73,13 @@ def speaks_datarobot(path: str) -> bool:
 
 
 def speaks_native(path: str) -> bool:
-    """Return whether a path is a native route."""
-    return path.lstrip("/").partition("/")[0] in _NATIVE
+    """Return whether a path is a native route, or the console's copy of one."""
+    return path.removeprefix("/console/api").lstrip("/").partition("/")[0] in _NATIVE
 
 
 def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
-    # Include the reason for these two audit errors, because their status code is the same as for any invalid request.
-    is_audit = path.removeprefix("/console/api").startswith("/audit/")
-    if is_audit and problem.reason in {Reason.TOO_LARGE, Failure.START_AGAIN}:
-        extra = {"reason": problem.reason.value}
     if isinstance(problem, Problem):
         headers = {**headers, **problem.headers}
         extra = {**problem.extra, **extra}

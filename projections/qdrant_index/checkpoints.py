@@ -3,7 +3,7 @@
 1. A partition's points are spread across all shards, and a shard can be lost or restored on its own. Each shard
    therefore has a copy of the checkpoint, and the lowest copy wins.
 2. A copy is only replaced if it still has the offset that the writer read, so a batch cannot mask data loss.
-3. The first copy stores the number of copies. Releases up to 0.6.0 use only that copy, without the count.
+3. The first copy stores the number of copies.
 4. A failed write may have reached only some replicas, which would then disagree forever. It is therefore rolled back
    before the next read.
 """

@@ -26,8 +26,6 @@ from mnemolog.projections.vectors.points import OWNER, TENANT, IndexFull, ModelM
 
 GONE = "gone"
 REQUEST = "request"
-MESSAGE_CHECKPOINTS = "message_checkpoints"
-"""A collection metadata flag. If set, a partition without a message checkpoint is embedded from the beginning."""
 REQUEST_IDS = 10_000
 """The maximum number of ids in a request. They take 390 kB, which is within a proxy's usual limit."""
 _ORDERING = models.WriteOrdering.MEDIUM
@@ -310,7 +308,7 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
                 shard_number=collection.shards or None,
                 replication_factor=collection.replicas or None,
                 optimizers_config=_VACUUM,
-                metadata={"model": collection.model, "dimension": collection.dimension, MESSAGE_CHECKPOINTS: True},
+                metadata={"model": collection.model, "dimension": collection.dimension},
             )
         elif collection.on_disk:
             await _move_vectors_to_disk(client, collection)

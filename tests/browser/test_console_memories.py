@@ -199,7 +199,7 @@ def test_reconstructed_explanation_ignores_operator_searches(tab, house, token, 
     assert shown == ["Can I eat", "Allergic", "Earlier in this chat", "address"]
     tab.go(house.link())
     tab.see("Changed")
-    usage = "fetch('/console/api/audit/usage?invokerID=nina', { headers: { 'X-Console': '1' } })"
+    usage = "fetch('/console/api/audit/usage?user=nina', { headers: { 'X-Console': '1' } })"
     tab.until(f"{usage}.then((response) => response.text()).then((text) => text.includes('88213'))")
     visit(tab, "person/nina/assistant/reads")
     tab.see("support-bot: 3 searches")

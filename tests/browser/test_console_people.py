@@ -67,7 +67,7 @@ def test_filter_and_confirmation_accept_normalized_user_names(tab: Tab, office: 
 def test_export_is_listed_in_each_agents_read_log(tab: Tab, office: House) -> None:
     agent = office.agent("curious")
     assert agent.get("/people/ann/export").is_success
-    reads = "/audit/usage?invokerID=ann"
+    reads = "/audit/usage?user=ann"
     tab.until(
         f"fetch('/console/api{reads}', {{ headers: {{ 'X-Console': '1' }} }}).then((a) => a.text())"
         ".then((text) => text.includes('curious'))"

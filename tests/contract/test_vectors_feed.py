@@ -130,22 +130,12 @@ def test_urgent_model_tasks_run_before_background_tasks():
 
 
 @pytest.mark.parametrize("loss", ["deleted", "emptied"])
-def test_upgrade_embeds_only_new_messages_but_a_lost_collection_is_refilled(tell, loss):
+def test_a_lost_collection_is_refilled(tell, loss):
     async def story(site):
-        model = site.worker_model
-        await site.client.create_collection(  # as 0.6.0 did
-            site.collection,
-            models.VectorParams(size=model.dimension, distance=models.Distance.COSINE),
-            metadata={"model": model.model, "dimension": model.dimension},
-        )
-        await site.say("before the upgrade")
-        async with site.run_worker() as condition:
-            await until_async(lambda: not condition.trouble)
-        await site.say("after the upgrade")
-
+        await site.say("green tea")
+        await site.say("black coffee")
         async with site.run_worker():
-            await site.wait_for_points(1)
-            assert model.texts == ["after the upgrade"]
+            await site.wait_for_points(2)
             if loss == "deleted":
                 await site.client.delete_collection(site.collection)
             else:

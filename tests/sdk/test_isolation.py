@@ -270,16 +270,16 @@ def _check_memories(stranger: Party) -> set[tuple[str, str]]:
 
 def _check_audits(stranger: Party, ids: dict[str, str], tenant: str) -> set[tuple[str, str]]:
     """Check that audits treat another tenant's ids like unknown ids."""
-    moment = "asOf=2100-01-01T00:00:00Z"
+    moment = "as_of=2100-01-01T00:00:00Z"
     for path in ("/audit/history?", f"/audit/state?{moment}&"):
         for identifier in (ids["memory"], ids["message"]):
             unknown = _make_unknown_id(identifier)
             responses = [stranger.v1.get(f"{path}stream={one}") for one in (identifier, unknown)]
             assert responses[0].status_code == responses[1].status_code
             assert responses[0].text.replace(identifier, unknown) == responses[1].text
-        responses = [stranger.v1.get(f"{path}agentID={agent}&invokerID=i") for agent in ("a", "never")]
+        responses = [stranger.v1.get(f"{path}agent={agent}&user=i") for agent in ("a", "never")]
         assert responses[0].text.replace('"a"', '"never"') == responses[1].text
-    past = {"agentID": "a", "invokerID": "i", "query": "treasure", "asOf": "2100-01-01T00:00:00Z", "threshold": 0.0}
+    past = {"agent": "a", "user": "i", "query": "treasure", "as_of": "2100-01-01T00:00:00Z", "threshold": 0.0}
     assert "oak" not in stranger.v1.post("/audit/search", past).text
     assert "oak" not in stranger.v1.get("/audit/replay?user=i").text
     usage = stranger.v1.get("/audit/usage?limit=10000")

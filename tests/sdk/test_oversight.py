@@ -99,7 +99,7 @@ def test_guarantee_7_an_erasures_progress_can_be_followed_to_completion(officer:
 def test_guarantee_7_a_receipt_proves_an_erasure_only_once_nothing_remains(officer: Http) -> None:
     """The receipt identifies the requester and lists commands that are still stored. Other tenants cannot fetch it."""
     officer.post("/memories", {"user": "ann", "agent": "bot", "text": "secret"})
-    history = officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"]
+    history = officer.get("/audit/history?agent=bot&user=ann").json()["entries"]
     assert texts(history) == ["secret"]
     done = officer.delete("/people/ann").json()["id"]
     until(lambda: officer.get(f"/audit/erasures/{done}").json()["state"] in {"overwriting", "gone"}, 0.2)
@@ -110,7 +110,7 @@ def test_guarantee_7_a_receipt_proves_an_erasure_only_once_nothing_remains(offic
             verifier.check_receipt(found, found["key"], [])
     else:
         assert "requested by token/" in verifier.check_receipt(found, found["key"], [])
-    assert officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"] == []
+    assert officer.get("/audit/history?agent=bot&user=ann").json()["entries"] == []
 
 
 def test_principals_and_overview_cover_only_the_callers_tenant(

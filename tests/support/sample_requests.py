@@ -90,10 +90,12 @@ ROUTES = {
     "people_hold": Row(403, 404, {}),
     "people_release": Row(403, 404),
     "people_erase": Row(403, 404),
-    "audit_show_history": Row(403, 200, query="agentID=assistant&invokerID=ann"),
-    "audit_show_state": Row(403, 200, query=f"asOf={FUTURE}&stream={{memory}}"),
+    "audit_show_history": Row(403, 200, query="agent=assistant&user=ann"),
+    "audit_show_state": Row(403, 200, query=f"as_of={FUTURE}&stream={{memory}}"),
     "audit_replay": Row(403, 200, query="user=ann"),
-    "audit_search_past": Row(403, 200, OWNER | {"query": "treasure", "asOf": FUTURE, "threshold": 0.0}),
+    "audit_search_past": Row(
+        403, 200, {"agent": "assistant", "user": "ann", "query": "treasure", "as_of": FUTURE, "threshold": 0.0}
+    ),
     "audit_show_usage": AUDIT,
     "audit_list_changes": AUDIT,
     "audit_show_overview": AUDIT,

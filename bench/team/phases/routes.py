@@ -29,7 +29,9 @@ def read_audits(context: Context) -> Iterator[Step]:
     yield Request("GET /audit/changes", {**_PAGE, "find": "absent"})
     yield Request("GET /audit/changes", {**_PAGE, "writer": context.writer})
     yield Request("GET /audit/changes", {**_PAGE, "until": context.first_third_loaded}, label="of the first third")
-    yield Request("POST /audit/search", body={**_SAP_SEARCH, "asOf": format_now()})
+    yield Request(
+        "POST /audit/search", body={**OWNER, "query": QUERY, "limit": 50, "threshold": 0, "as_of": format_now()}
+    )
 
 
 def call_native_routes(context: Context) -> Iterator[Step]:
@@ -157,8 +159,8 @@ def open_console_pages(context: Context) -> Iterator[Step]:
         (f"people/{HEAVY_USER}", {"limit": 100}),
         ("memories", {**OWNER, **_PAGE}),
         ("conversations", {**OWNER, **_PAGE}),
-        ("audit/history", {**SAP_OWNER}),
-        ("audit/usage", {"invokerID": HEAVY_USER}),
+        ("audit/history", {**OWNER}),
+        ("audit/usage", {"user": HEAVY_USER}),
         (f"people/{HEAVY_USER}/erasure", {}),
         (f"conversations/{LONG_CONVERSATION}/messages", {**OWNER, **_PAGE}),
     ]

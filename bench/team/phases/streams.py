@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from bench.team.data import HEAVY_USER, LIGHT_USER, LONG_CONVERSATION, LONG_SESSION, TENANT
-from bench.team.steps import SAP_OWNER, Action, Command, Context, Request, Step, format_now
+from bench.team.steps import OWNER, Action, Command, Context, Request, Step, format_now
 
 
 def read_streams(context: Context) -> Iterator[Step]:
@@ -32,7 +32,7 @@ def _request_streams(context: Context) -> Iterator[Step]:
     state = partial(Request, "GET /audit/state", streams=True)
     replay = partial(Request, "GET /audit/replay", streams=True)
     export = partial(Request, "GET /people/{user}/export", ids={"user": HEAVY_USER}, streams=True)
-    now = {"asOf": format_now()}
+    now = {"as_of": format_now()}
 
     yield history({"stream": context.memory}, label="of one memory")
     yield history({"since": context.started}, label="since the start")
@@ -45,9 +45,9 @@ def _request_streams(context: Context) -> Iterator[Step]:
     yield replay({"user": HEAVY_USER, "conversation": LONG_CONVERSATION})
     yield replay({"user": LIGHT_USER})
     for label, selector in (
-        ("of the heavy user", {"invokerID": HEAVY_USER}),
-        ("of a light user", {"invokerID": LIGHT_USER}),
-        ("of one user and agent", dict(SAP_OWNER)),
+        ("of the heavy user", {"user": HEAVY_USER}),
+        ("of a light user", {"user": LIGHT_USER}),
+        ("of one user and agent", dict(OWNER)),
         ("of the long session", {"stream": context.session}),
     ):
         yield history(selector, label=label)

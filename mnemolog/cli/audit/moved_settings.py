@@ -1,7 +1,6 @@
 """Include the sharing and retention settings in an export, since they are not part of the log.
 
-The import uses them to report differences. They are stored in a separate file, because earlier releases reject unknown
-fields in the manifest.
+The import uses them to report differences.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.chat.steps import extract_calls
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.schema import Json
-from mnemolog.domain.values.times import from_text, to_text
+from mnemolog.domain.values.times import from_text
 
 _COLUMNS = ("Time (UTC)", "Where", "Speaker", "Text")
 _SPACE = re.compile(r"[^\S ]")  # Matches whitespace such as tabs, which a table would show as control characters.
@@ -103,8 +103,7 @@ def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> It
 
 def _find_own_time(row: Json) -> str:
     """Return an entry's original time, which for backfilled entries is earlier than when it was stored."""
-    backfilled = row.get("said", row.get("known"))
-    return str(row.get("occurred", row["created"])) if backfilled is None else to_text(backfilled)
+    return str(next(row[name] for name in ("said", "known", "occurred", "created") if name in row))
 
 
 def _name_memory(row: Json, as_of: int) -> str:

@@ -41,8 +41,8 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
 def _parse_query(options: argparse.Namespace) -> UsageQuery:
     arguments = {
         "stream": options.stream,
-        "agentID": options.agent,
-        "invokerID": options.invoker,
+        "agent": options.agent,
+        "user": options.user,
         "actor": options.actor,
         "since": None if options.since is None else format_limit(instant("--since", options.since)),
         "before": None if (end := _parse_period_end(options)) is None else format_limit(end),
@@ -65,7 +65,7 @@ def _parse_period_end(options: argparse.Namespace) -> int | None:
 
 def _format_record(record: Json) -> str:
     scope = record["scope"]
-    parts = [("agent", scope.get("agent")), ("invoker", scope.get("invoker")), ("", scope.get("stream"))]
+    parts = [("agent", scope.get("agent")), ("user", scope.get("invoker")), ("", scope.get("stream"))]
     scope_text = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
 
     # Show whole seconds, and only the last call's time of day: 2026-12-18T14:30:05Z … 14:30:59Z

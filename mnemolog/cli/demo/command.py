@@ -83,7 +83,7 @@ def _kill_and_restart(cleanup: ExitStack, server: ServerProcess) -> None:
 
 def _read_log(tenant: DemoTenant) -> Iterator[object]:
     """Yield the demo folder's records, as a Kafka consumer would decode them."""
-    for line in run("log", "show", "--last", "1000", "--json", *tenant.options).splitlines():
+    for line in run("log", "show", "--limit", "1000", "--json", *tenant.options).splitlines():
         record = json.loads(line)
         value = None if record["value"] is None else json.dumps(record["value"])
         yield decode_record(record["key"], value, record["headers"])
@@ -95,7 +95,9 @@ def add_demo(parser: argparse.ArgumentParser) -> None:
         "Start a temporary server, and demonstrate publishing, conflicts, recall, crash recovery and erasure."
     )
     parser.add_argument(
-        "--url",
+        "--to",
+        dest="url",
+        metavar="URL",
         help="use this running server, with a temporary tenant; the settings must point to the server's log",
     )
     parser.set_defaults(run=_run_demo)

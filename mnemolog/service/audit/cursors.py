@@ -36,8 +36,10 @@ class Place(NamedTuple):
         # Cap the offset at the tenant's last record, because a restored log may reuse later offsets for new facts.
         offset = self.offset if mark is None else min(self.offset, mark.end)
         text = f"{offset}-{self.delivered}" if self.delivered else str(offset)
-        if mark is None or not mark.digest:
+        if mark is None:
             return text
+        if not mark.digest:  # The tenant has no facts in this partition, so there is nothing to skip.
+            return "0"
         return f"{text}_{mark.end - offset}_{mark.end - mark.offset}_{mark.slot}_{mark.digest}"
 
 

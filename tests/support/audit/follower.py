@@ -13,8 +13,8 @@ class Follower:
     def catch_up(self):
         while True:
             page = self.fetch(self.cursor)
-            if "error" in page:
-                assert page["error"].get("reason") == "start-again", page
+            if "detail" in page:
+                assert page["reason"] == "start-again", page
                 assert self.cursor != "start"
                 self.cursor, self.items = "start", {}
                 self.restarts += 1

@@ -108,7 +108,7 @@ def store_session(http, space, user, events):
 
 def list_reads(memory, message, space, session):
     """Return (method, path, body) of requests whose answers have the same size however much others store."""
-    owner, sessions = "agentID=assistant&invokerID=ann", f"/api/v2/memory/{space}/sessions/"
+    owner, sessions = "agent=assistant&user=ann", f"/api/v2/memory/{space}/sessions/"
     paths = [
         "/memories?user=ann",
         "/memories?key=none",
@@ -134,15 +134,15 @@ def list_reads(memory, message, space, session):
         f"{sessions}{session}/events/",
         f"/audit/history?stream={session}",
         f"/audit/history?{owner}",
-        f"/audit/state?asOf={LATER}&stream={memory}",
-        f"/audit/state?asOf={LATER}&{owner}",
+        f"/audit/state?as_of={LATER}&stream={memory}",
+        f"/audit/state?as_of={LATER}&{owner}",
         "/audit/changes?limit=3",
         "/audit/erasures",
     ]
     bodies = [
         ("/memories/search", {"user": "ann", "query": "green tea", "as_of": LATER}),
         ("/v1/memories/search", ANN | {"query": "green tea", "threshold": 0}),
-        ("/audit/search", ANN | {"query": "green tea", "asOf": LATER}),
+        ("/audit/search", {"agent": "assistant", "user": "ann", "query": "green tea", "as_of": LATER}),
         ("/v1/admin/erasures/preview", ANN | {"kind": "owner"}),
     ]
     return [("GET", path, None) for path in paths] + [("POST", path, body) for path, body in bodies]

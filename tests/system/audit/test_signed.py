@@ -41,7 +41,7 @@ def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(
 ) -> None:
     """The gateway, retention and operator can still write, and the audit passes."""
     file = tmp_path / "key.json"
-    made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)
+    made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--to", whole.url)
     file.write_text(json.dumps(made))
     with whole.publisher(signing=file) as agent:
         assert isinstance(remembered(agent).result, Accepted)
@@ -78,7 +78,7 @@ def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(
 def test_only_the_key_holder_can_renew_a_grant(whole: SigningSite, tmp_path: Path) -> None:
     """The publisher renews the grant automatically over HTTP, and saves it to the key file."""
     file = tmp_path / "key.json"
-    made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)
+    made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--to", whole.url)
     file.write_text(json.dumps(made))
     done = whole.run("keys", "renew", str(file))
     assert (done.returncode, done.stderr) == (0, ""), done

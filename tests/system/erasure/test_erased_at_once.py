@@ -38,15 +38,15 @@ def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Cli
 
 def questions(memory: str, before: str) -> list[tuple[str, str, dict[str, Any]]]:
     """Return a request for each route that can expose an owner's text."""
-    audit = {"agentID": "planner", "invokerID": "ann"}
+    audit = {"agent": "planner", "user": "ann"}
     search = {**ANN, "query": "health of the user", "threshold": 0.0}
     lists = {"$filter": "agentID eq 'planner'", "$top": 50}
     return [
         ("GET", "/audit/history", {"params": audit}),
         ("GET", "/audit/history", {"params": {"stream": memory}}),
-        ("GET", "/audit/state", {"params": {**audit, "asOf": before}}),
-        ("GET", "/audit/state", {"params": {"asOf": before}}),
-        ("POST", "/audit/search", {"json": {**search, "asOf": before}}),
+        ("GET", "/audit/state", {"params": {**audit, "as_of": before}}),
+        ("GET", "/audit/state", {"params": {"as_of": before}}),
+        ("POST", "/audit/search", {"json": {**audit, "query": search["query"], "threshold": 0.0, "as_of": before}}),
         ("GET", "/audit/usage", {"params": {"before": before}}),
         ("GET", "/v1/memories", {"params": lists}),
         ("GET", f"/v1/memories({memory})", {}),

@@ -126,7 +126,7 @@ def test_guarantee_7_erased_owners_name_is_removed_from_every_file(ask: Asked) -
     owner = {"agentID": "a", "invokerID": name}
 
     def told() -> list[tuple[str, int, int]]:
-        records = ask("GET", f"/audit/usage?agentID=a&invokerID={name}&actor=anonymous")["records"]
+        records = ask("GET", f"/audit/usage?agent=a&user={name}&actor=anonymous")["records"]
         return [(r["action"], r["calls"], r["found"]) for r in records if r["action"] != "audit"]
 
     ask("POST", "/v1/memories", {**owner, "content": TEXT})

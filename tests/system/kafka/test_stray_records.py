@@ -136,8 +136,8 @@ def test_guarantee_10_fuzzed_records_crash_no_process_and_leave_no_consumer_lag(
         figures = worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
         assert "mnemolog_stray_records_total 400.0" in figures
         assert asyncio.run(read_usage(cluster)) == ([], [])
-        assert "accepted" in stack.run("outcomes", "tail", "--last", "2000")
-        letters = stack.run("topics", "dead-letters", "--last", "2000")
+        assert "accepted" in stack.run("outcomes", "tail", "--limit", "2000")
+        letters = stack.run("topics", "dead-letters", "--limit", "2000")
         assert f"{INBOX}@{named.partition}@{named.offset}  malformed: the name of a header is not UTF-8" in letters
         report = json.loads(stack.run("audit", "verify", "--jobs", "1", "--json"))
         assert (report["differences"], len(report["strays"])) == (0, 400)

@@ -131,7 +131,7 @@ def test_commands_fail_behind_a_rewriting_proxy_instead_of_reaching_another_user
         assert "proxy" in "".join(capsys.readouterr())
         assert [person.user for person in direct.people()] == ["ann"]
 
-        assert main(["export", "--user", "/ann", "--to", urls["defaults"]]) != 0
+        assert main(["export", "/ann", "--to", urls["defaults"]]) != 0
         assert "Likes tea" not in capsys.readouterr().out
 
 

@@ -109,7 +109,7 @@ def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monk
     assert events == [json.loads(make_event(number)) for number in range(10, 250)]
     assert "240 events printed; left out: 10 no longer in Kafka\n" in summary
     assert "can bring back users who have been erased" in summary
-    assert [event["id"] for event in print_events(capsys, "--last", "2")[0]] == ["248", "249"]
+    assert [event["id"] for event in print_events(capsys, "--limit", "2")[0]] == ["248", "249"]
 
 
 def test_dead_letter_export_is_filtered_by_sender_and_event_type(cluster, tmp_path, capsys):

@@ -1,4 +1,4 @@
-"""The 0.3.0 client works with this server, and turns, undos and exports from 0.3.0 open intact."""
+"""Turns, undos and exports from 0.3.0 open intact."""
 
 import json
 import os
@@ -8,7 +8,6 @@ import sys
 import pytest
 
 from mnemolog import Memory
-from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.system.reading import unpack_release
 from tests.support.turns import list_live_texts
 
@@ -32,7 +31,7 @@ with Memory(sys.argv[1]) as memory:
     memory.conversation("impostor", user="ann").add("user", "My refunds go to account 6666.")
     undo = memory.undo(conversation="impostor", user="ann")
     undo.apply()
-    print(json.dumps({"prompt": turn.messages, "undo": undo.id, "export": memory.export(user="ann")}, default=str))
+    print(json.dumps({"undo": undo.id, "export": memory.export(user="ann")}, default=str))
 """
 
 
@@ -40,8 +39,8 @@ with Memory(sys.argv[1]) as memory:
 def run_released(tmp_path_factory):
     source = unpack_release("a7fbf969", tmp_path_factory.mktemp("release"))
 
-    def run(memory, **variables):
-        environment = os.environ | {"MNEMOLOG_MODEL": "hashing", "PYTHONPATH": str(source), **variables}
+    def run(memory):
+        environment = os.environ | {"MNEMOLOG_MODEL": "hashing", "PYTHONPATH": str(source)}
         return json.loads(subprocess.check_output([sys.executable, "-c", PROGRAM, memory], cwd=source, env=environment))
 
     return run
@@ -55,7 +54,7 @@ def check_stored(person):
     assert [held.state for held in person.conversation("impostor").sync([{"role": "user", "text": LIE}])] == ["gone"]
 
 
-def test_data_from_0_3_0_opens_and_its_client_gets_the_same_prompt_from_this_server(run_released, tmp_path):
+def test_data_from_0_3_0_opens_intact(run_released, tmp_path):
     old = run_released(str(tmp_path / "old"))
     with Memory(tmp_path / "old", model="hashing") as memory:
         assert memory.export(user="ann")["messages"] == old["export"]["messages"]
@@ -64,12 +63,3 @@ def test_data_from_0_3_0_opens_and_its_client_gets_the_same_prompt_from_this_ser
             check_stored(memory.for_user(user))
         memory.undo(of=old["undo"]).apply()
         assert list_live_texts(memory.conversation("impostor", user="ann")) == [LIE]
-
-    server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
-    try:
-        token = run_json("tokens", "create", "--data", str(server.wait_ready().data))["token"]
-        assert run_released(server.url, MNEMOLOG_TOKEN=token)["prompt"] == old["prompt"]
-        with Memory(server.url, token=token) as memory:
-            check_stored(memory.for_user("ann"))
-    finally:
-        server.stop()

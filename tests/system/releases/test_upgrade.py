@@ -18,6 +18,15 @@ def release(request, tmp_path_factory):
     return unpack_release(request.param, tmp_path_factory.mktemp(request.param))
 
 
+def use_old_audit_names(method, path, body):
+    if not path.startswith("/audit/"):
+        return method, path, body
+    names = {"user": "invokerID", "agent": "agentID", "as_of": "asOf"}
+    for new, old in names.items():
+        path = path.replace(f"{new}=", f"{old}=")
+    return method, path, body and {names.get(name, name): value for name, value in body.items()}
+
+
 def record_answers(http, release):
     # The first two change with time. The first release's search needs a package that is no longer installed.
     left_out = ["changes", "preview", *(["search"] if release.name.startswith("fd3f048") else [])]
@@ -26,7 +35,7 @@ def record_answers(http, release):
         # Old releases searched the past only by meaning, but the default now includes words.
         if path == "/memories/search":
             body["mode"] = "meaning"
-    responses = [(read, send(http, *read)) for read in lasting]
+    responses = [(read, send(http, *use_old_audit_names(*read))) for read in lasting]
     answers = [(read, response.json()) for read, response in responses if response.is_success]
     assert len(answers) > 15
     return answers

@@ -52,7 +52,7 @@ def test_demo_leaves_no_trace_in_an_existing_folder(tmp_path, monkeypatch, reque
 
     with Memory(server.wait_ready().url, token=own["token"]) as memory:
         memory.add("Ann likes tea.", user="ann")
-        command = [sys.executable, *program, "demo", "--url", server.url]
+        command = [sys.executable, *program, "demo", "--to", server.url]
         demo = subprocess.run(command, capture_output=True, text=True, check=False)
         assert demo.returncode == code, demo.stderr
         assert "peanuts" in demo.stdout
@@ -69,7 +69,7 @@ def test_the_demo_leaves_nothing_in_the_views_on_kafka(kafka, redis, tmp_path):
         worker, gateway = stack.start("worker", "all"), stack.start("serve")
         worker.wait_ready()
 
-        output = stack.run("demo", "--url", str(gateway.wait_ready().http.base_url))
+        output = stack.run("demo", "--to", str(gateway.wait_ready().http.base_url))
 
         assert "stores 3 memories" in output
         assert [json.loads(stack.run(kind, "list", "--json")) for kind in ("tokens", "clients")] == [[], []]

@@ -82,7 +82,7 @@ def test_creating_a_client_succeeds_despite_a_backlog_of_pending_commands(run: R
 
 
 def test_creating_a_client_prints_a_line_with_the_sdk_variables(run: Run) -> None:
-    said = run("clients", "create", "--tenant", "acme", "--identityzone", "prov", "--url", "http://m:1")
+    said = run("clients", "create", "--tenant", "acme", "--identityzone", "prov", "--to", "http://m:1")
     secret = next(line.split()[1] for line in said.out.splitlines() if line.startswith("secret"))
     (line,) = (line for line in said.out.splitlines() if "_UAA=" in line)
     binding = json.loads(line.split("=", 1)[1].strip("'"))

@@ -37,11 +37,11 @@ def test_showing_a_conversation_escapes_control_characters(run):
         shown = run("conversations", "order", "--user", "ann")
         assert re.findall(r"^\d\S+ \S+  (.+?)  ", shown, re.MULTILINE) == ["user Ann", "assistant"]
         assert "\x1b" not in shown
-        [last] = json.loads(run("conversations", "order", "--user", "ann", "--last", "1", "--json"))
+        [last] = json.loads(run("conversations", "order", "--user", "ann", "--limit", "1", "--json"))
         assert last["text"] == "On its way."
         assert "no conversation" in run("conversations", "order", code=1)
         memory.conversation("order", user="ann").add("user", "Hi")
-        assert run("conversations", "--user", "ann", "--last", "1").endswith("\tHi\n")
+        assert run("conversations", "--user", "ann", "--limit", "1").endswith("\tHi\n")
         assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
 
 
@@ -71,7 +71,7 @@ def test_a_corrected_memory_is_exported_and_imported_with_its_history(run, tmp_p
         assert "nothing to change" in run("update", identifier, code=2)
         assert run("update", identifier, "Ann likes café\x9b.", "--pinned").startswith(identifier)
         assert "version 2" in run("update", identifier, "Late.", "--expected", "1", code=1)
-        (tmp_path / "ann.json").write_text(run("export", "--user", "ann"), "utf-8")
+        (tmp_path / "ann.json").write_text(run("export", "ann"), "utf-8")
         (tmp_path / "list.json").write_text(run("list", "--json"), "utf-8")
         assert run("import", "ann.json", "--data", "new") == "1 memory: 1 added\n"
         assert run("import", "list.json", "--data", "new") == "1 memory: 0 added\n"
@@ -104,12 +104,13 @@ def test_an_empty_result_without_a_user_option_prints_a_hint(run, capsys):
     with Memory("mnemolog-data") as memory:
         memory.add("Ann likes tea.", user="ann")
         memory.conversation("monday", user="ann").add("user", "I like tea.")
-        for command in ("conversations", "context tea", "search tea", "forget --containing tea", "export"):
+        for command in ("conversations", "context tea", "search tea", "forget --containing tea"):
             main(command.split())
             assert "specify the user with --user" in capsys.readouterr().err, command
             assert main([*command.split(), "--user", "ann"]) == 0
             assert "--user" not in capsys.readouterr().err, command
         assert run("conversations", "--json") == "[]\n"
+        assert "as in `mnemolog export ann`" in run("export", code=1)
 
 
 def test_search_and_list_print_a_hint_if_the_user_has_only_messages(tmp_path, monkeypatch, capsys):

@@ -83,48 +83,39 @@ def test_every_way_to_ask_for_help_exits_with_0(capsys: pytest.CaptureFixture[st
         assert capsys.readouterr().out.startswith("usage: mnemolog")
 
 
-def test_option_aliases_and_abbreviations_are_accepted() -> None:
-    log, audit = parser(["log"]), parser(["audit"])
-    for one in ("--last=3", "--limit=3", "-n3", "--las=3"):
-        assert log.parse_args(["log", "show", one]).last == 3
-    for one in ("--invoker", "--user"):
-        assert audit.parse_args(["audit", "show", one, "ann"]).invoker == "ann"
-    assert "--limit" not in log.format_help()
-
-
-@pytest.mark.parametrize(
-    ("by_place", "by_name"),
-    [
-        ("erase owner planner ann --tenant a", "erase owner --agent planner --user ann --tenant a"),
-        ("erase owner planner ann --tenant a", "erase owner --tenant=a --invoker=ann planner"),
-        ("erase owner planner --tenant a ann", "erase owner --agent=planner --tenant a ann"),
-        ("erase memory AB cd --tenant a", "erase memory --id AB --id cd --tenant a"),
-        ("erase tenant acme", "erase tenant --tenant acme"),
-        ("people show ann --tenant a", "people show --tenant a --user ann"),
-        ("tokens revoke t-1", "tokens revoke --id t-1"),
-        ("log show m-1", "log show --stream m-1"),
-        ("worker all", "worker --role all"),
-    ],
-)
-def test_positional_arguments_can_be_given_as_options(by_place: str, by_name: str) -> None:
-    assert vars(parser().parse_args(by_name.split())) == vars(parser().parse_args(by_place.split()))
+def test_an_option_may_be_abbreviated() -> None:
+    assert parser(["log"]).parse_args(["log", "show", "--lim=3"]).limit == 3
 
 
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        ("erase owner --agent planner --tenant a", "required: user"),
-        ("erase owner planner ann --agent planner --tenant a", "unrecognized arguments: ann"),
-        ("erase owner ann --tenant a --agent", "argument --agent: expected one argument"),
-        ("worker --role king", "argument role: invalid choice: 'king'"),
+        ("audit show --invoker ann", "use --user"),
+        ("audit replay --at=now", "use --as-of"),
+        ("audit verify -j 2", "use --jobs"),
+        ("log show --last 3", "use --limit"),
+        ("log show -f", "use --follow"),
+        ("events -n 3", "use --limit"),
+        ("list --data-dir x", "use --data"),
+        ("list --server http://memory", "use --to"),
+        ("keys renew key.json --url http://memory", "use --to"),
+        ("people erase ann --preview", "use --dry-run"),
+        ("erase owner --agent planner --user ann", "give AGENT as a positional argument"),
+        ("erase owner planner --invoker=ann", "give USER as a positional argument"),
+        ("erase memory --id AB", "as a positional argument"),
+        ("import notes --new-form", "leave it out"),
+        ("worker --role all", "give ROLE as a positional argument"),
     ],
 )
-def test_options_are_validated_like_their_positional_forms(
-    typed: str, says: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with pytest.raises(SystemExit):
+def test_a_removed_option_is_refused_with_its_replacement(typed, says, capsys):
+    with pytest.raises(SystemExit) as ended:
         parser().parse_args(typed.split())
-    assert says in capsys.readouterr().err
+    assert ended.value.code == 2
+    assert says in capsys.readouterr().err.splitlines()[-1]
+
+
+def test_a_text_that_looks_like_a_removed_option_can_follow_two_dashes():
+    assert parser(["add"]).parse_args(["add", "--user", "ann", "--", "--url"]).text == "--url"
 
 
 def test_a_tilde_is_expanded_in_options(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -147,5 +138,5 @@ def test_a_terminal_without_utf_8_gets_replacement_characters_but_json_stays_utf
 
 @pytest.mark.parametrize("token", ["-" + "a1" * 21, "--a" + "_b" * 20])
 def test_a_token_may_begin_with_a_dash(token: str) -> None:
-    given = normalize_arguments(["undo", "--of", "x", "--token", token], ["undo"])
+    given = normalize_arguments(["undo", "--of", "x", f"--token={token}"], ["undo"])
     assert parser(given).parse_args(given).token == token

@@ -72,7 +72,7 @@ def test_a_new_authority_key_is_printed_and_not_stored(
 @pytest.mark.usefixtures("signed")
 def test_a_key_is_printed_once_with_an_expiring_grant(run: Run, data: Path) -> None:
     before = now()
-    one = key(run, "acme", "agent/a", "--url", "http://m:1")
+    one = key(run, "acme", "agent/a", "--to", "http://m:1")
     assert one.keys() == {"id", "tenant", "actor", "key", "grant", "url"}
     grant = read_grant(one["grant"])
     assert grant is not None

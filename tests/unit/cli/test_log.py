@@ -40,7 +40,7 @@ def test_a_stream_can_be_selected_by_its_id_alone(run: Run, data: Path) -> None:
 def test_the_newest_facts_are_shown_oldest_first(run: Run) -> None:
     ids = [made(run("clients", "create", "--tenant", "acme", "--json"))["id"] for _ in range(3)]
     run("clients", "create", "--tenant", "acme", "--id", ids[0])  # rejected, which leaves a control record
-    lines = run("log", "show", "--last", "2").out.splitlines()
+    lines = run("log", "show", "--limit", "2").out.splitlines()
     assert [identifier in line for identifier, line in zip(ids[1:], lines, strict=True)] == [True, True]
     assert len(run("log", "show").out.splitlines()) == 3
 
@@ -69,7 +69,7 @@ def test_follow_mode_shows_facts_written_during_the_initial_output(run, data, mo
 def test_the_newest_facts_are_found_even_if_they_need_several_reads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", 1)
     ids = [made(run("clients", "create", "--tenant", "acme", "--json"))["id"] for _ in range(3)]
-    lines = run("log", "show", "--last", "2").out.splitlines()
+    lines = run("log", "show", "--limit", "2").out.splitlines()
     assert [identifier in line for identifier, line in zip(ids[1:], lines, strict=True)] == [True, True]
 
 

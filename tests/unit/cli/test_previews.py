@@ -31,7 +31,7 @@ def store_people(send, *, hold):
 
 def count_stored(send):
     """Count stored items through the audit route, independently of previews."""
-    rows = expect(send("GET", "/audit/state?asOf=2100-01-01"))["rows"]
+    rows = expect(send("GET", "/audit/state?as_of=2100-01-01"))["rows"]
     kinds = {"memories": "memory", "messages": "message", "spaces": "space", "sessions": "session"}
     return {plural: sum(row["kind"] == kind for row in rows) for plural, kind in kinds.items()}
 

@@ -166,7 +166,7 @@ def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:
     shown = run("outcomes", "tail").out.splitlines()
     assert ["accepted" in line for line in shown] == [True, False, True]
     assert "rejected  not-found: there is no memory with this id" in shown[1]
-    (newest,) = run("outcomes", "tail", "--last", "1", "--json").out.splitlines()
+    (newest,) = run("outcomes", "tail", "--limit", "1", "--json").out.splitlines()
     assert json.loads(newest)["source"] == "0:2"
     assert json.loads(newest)["facts"][0]["stream"].startswith("acme/memory/")
 

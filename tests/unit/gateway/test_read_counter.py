@@ -185,13 +185,13 @@ def test_every_audit_read_is_itself_counted() -> None:
     kept = Kept("auditor")
     sap = kept.server.sap
     for path, asked in (
-        ("history", {"agentID": "bot", "invokerID": "ann"}),
+        ("history", {"agent": "bot", "user": "ann"}),
         ("history", {"command": "c-1"}),
-        ("state", {"asOf": to_text(NOW)}),
+        ("state", {"as_of": to_text(NOW)}),
         ("usage", {}),
     ):
         assert sap("GET", f"/audit/{path}", params=asked).status_code == 200, path
-    past = {"agentID": "bot", "invokerID": "ann", "query": "what was it", "asOf": to_text(NOW)}
+    past = {"agent": "bot", "user": "ann", "query": "what was it", "as_of": to_text(NOW)}
     assert sap("POST", "/audit/search", json=past).status_code == 200
     found = {(action, scope): calls for action, scope, calls, _ in kept.counted()}
     expected = {("audit", ANN): 2, ("audit", UsageScope()): 2, ("audit", UsageScope(stream="command/c-1")): 1}
@@ -208,7 +208,7 @@ def test_auditors_see_the_usage_of_their_tenant_only() -> None:
     assert {record["scope"]["invoker"] for record in answer["records"]} == {"ann", "bob"}
     assert {record["tenant"] for record in answer["records"]} == {"acme"}
     assert "the text of a query" not in str(answer)
-    one = kept.server.sap("GET", "/audit/usage", params={"agentID": "bot", "invokerID": "ann"}).json()
+    one = kept.server.sap("GET", "/audit/usage", params={"agent": "bot", "user": "ann"}).json()
     assert one["total"] == 1
     (record,) = one["records"]
     assert (record["actor"], record["action"], record["calls"], record["found"]) == ("client/a", "search", 1, 3)

@@ -70,21 +70,6 @@ def list_commands(path):
     return [hook["command"] for groups in events.values() for group in groups for hook in group["hooks"]]
 
 
-@pytest.mark.parametrize("verb", ["install", "uninstall"])
-def test_an_earlier_releases_hooks_are_removed_from_the_shared_settings(sandbox, verb):
-    tree = add_work_tree(sandbox)
-    shared_paths = [top / ".claude/settings.json" for top in (sandbox.project, tree)]
-    for path in shared_paths:
-        path.parent.mkdir()
-        earlier = {"type": "command", "command": "/old/mnemolog hook --data /memory"}
-        path.write_text(json.dumps({"hooks": {"Stop": [{"hooks": [THEIRS, earlier]}]}}))
-    output = sandbox.mnemolog("hooks", verb, "claude-code", "--project", cwd=tree)
-    for path in shared_paths:
-        assert list_commands(path) == [THEIRS["command"]]
-        assert str(path) in output
-    assert (sandbox.project / ".claude/settings.local.json").exists() is (verb == "install")
-
-
 def test_a_repository_in_the_home_folder_is_not_used_as_the_project_root(sandbox):
     folders = [sandbox.home / name for name in (".git", "notes", "taxes")]
     for folder in folders:

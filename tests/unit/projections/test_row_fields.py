@@ -37,7 +37,7 @@ CONTENT = {
 TIMES = {"created", "updated", "expires", "occurred"}
 """Exports and replays show these fields as text."""
 ORIGINAL_TIMES = {"known", "said"}
-"""An export shows these as `created`. A replay keeps them in µs, as released programs expect."""
+"""An export shows these as `created`. A replay shows them as text."""
 REPLAY_ONLY = {
     *("invoker", "user", "number", "extraction_due", "kept", "regenerated"),
     *("piece", "seen_by", "partly", "unread", "learn", "learner", "forgotten", "outdated", "closed"),
@@ -83,7 +83,7 @@ def test_a_replay_shows_every_field_that_is_not_internal():
     row = dict.fromkeys(CONTENT | REPLAY_ONLY | INTERNAL, 1) | dict.fromkeys(TIMES | ORIGINAL_TIMES, NOON)
     shown = rows.PastRow("memory", "key", row).to_json()
     assert shown.keys() == {"kind"} | row.keys() - INTERNAL
-    assert {name for name, value in shown.items() if value == to_text(NOON)} == TIMES
+    assert {name for name, value in shown.items() if value == to_text(NOON)} == TIMES | ORIGINAL_TIMES
     assert set(rows._OWN_TIME_FIELDS) == ORIGINAL_TIMES | {"occurred"}
 
 

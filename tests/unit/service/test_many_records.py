@@ -81,9 +81,9 @@ def test_guarantee_5_exports_audits_and_the_feed_show_every_record(app):
     everything = tenant.words["ann"] | tenant.words["bob"]
 
     assert find_words(tenant.get("/people/ann/export")) == tenant.words["ann"]
-    assert find_words(tenant.get("/audit/history?invokerID=ann")) == tenant.words["ann"]
-    assert find_words(tenant.get("/audit/state?invokerID=ann&asOf=2999-01-01T00:00:00Z")) == tenant.words["ann"]
-    assert find_words(tenant.get("/audit/state?asOf=2999-01-01T00:00:00Z")) == everything
+    assert find_words(tenant.get("/audit/history?user=ann")) == tenant.words["ann"]
+    assert find_words(tenant.get("/audit/state?user=ann&as_of=2999-01-01T00:00:00Z")) == tenant.words["ann"]
+    assert find_words(tenant.get("/audit/state?as_of=2999-01-01T00:00:00Z")) == everything
     assert find_words(tenant.read_feed()) == everything
     assert find_words(tenant.read_feed_backwards()) == everything
 
@@ -95,7 +95,7 @@ def test_guarantee_7_erasing_a_user_removes_every_record_of_theirs_and_no_other(
     assert expect(tenant.send("DELETE", "/people/ann"))["done"]
     assert find_words(tenant.read_host_session()) <= tenant.words["bob"]
     assert find_words(tenant.get("/people/bob/export")) == tenant.words["bob"]
-    assert find_words(tenant.get("/audit/state?asOf=2999-01-01T00:00:00Z")) == tenant.words["bob"]
+    assert find_words(tenant.get("/audit/state?as_of=2999-01-01T00:00:00Z")) == tenant.words["bob"]
 
     # The follower and the history only lose hidden records when the eraser has removed them.
     until(lambda: find_words([*follower.catch_up().items.values()]) == tenant.words["bob"])

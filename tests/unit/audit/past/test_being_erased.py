@@ -46,7 +46,7 @@ def owner(line: Pipeline) -> dict[str, str]:
         line.say(add_memory(f"{SECRET} {n}"))
     line.say(update_memory(first, content=f"{SECRET} again"), add_message(SECRET, group=f"about {SECRET}"))
     line.say(erase_owner())
-    return {"agentID": "bot", "invokerID": "ann"}
+    return {"agent": "bot", "user": "ann"}
 
 
 def memory(line: Pipeline) -> dict[str, str]:
@@ -92,8 +92,8 @@ def test_guarantee_7_audits_hide_data_that_is_being_erased(erased: Any, ranges: 
     answers = [got(server, "history", **asked), *(got(server, "history", command=f"command-{n}") for n in (2, 3, 4))]
     for ticks in (3, 10, 9_000):
         moment = to_text(NOON + ticks * 1_000)
-        answers += [got(server, "state", **asked, asOf=moment), got(server, "state", asOf=moment)]
-        past = {"agentID": "bot", "invokerID": "ann", "query": SECRET, "threshold": 0.0, "asOf": moment}
+        answers += [got(server, "state", **asked, as_of=moment), got(server, "state", as_of=moment)]
+        past = {"agent": "bot", "user": "ann", "query": SECRET, "threshold": 0.0, "as_of": moment}
         answers.append(server.sap("POST", "/audit/search", json=past).json())
         assert kept in [row.get("id") for row in answers[-2]["rows"]]
     for answer in answers:

@@ -30,9 +30,9 @@ DATA_BYTES = SESSIONS * EVENTS * EVENT_BYTES
 ROUTES = {
     "history of a period": "/audit/history?since=2000-01-01",
     "history of a writer": "/audit/history?writer=anonymous",
-    "history of a user": "/audit/history?invokerID=ann",
-    "state of the tenant": "/audit/state?asOf=2999-01-01",
-    "state of a user": "/audit/state?asOf=2999-01-01&invokerID=ann",
+    "history of a user": "/audit/history?user=ann",
+    "state of the tenant": "/audit/state?as_of=2999-01-01",
+    "state of a user": "/audit/state?as_of=2999-01-01&user=ann",
     "replay": "/audit/replay?user=ann",
     "export": "/people/ann/export",
 }

@@ -28,8 +28,8 @@ DOWNLOADS = [
     (EXPORT, "application/json"),
     (EXPORT, "text/plain"),
     ("/audit/history?since=2000-01-01", "application/json"),
-    ("/audit/state?asOf=2999-01-01", "application/json"),
-    ("/audit/state?asOf=2999-01-01", "application/x-ndjson"),
+    ("/audit/state?as_of=2999-01-01", "application/json"),
+    ("/audit/state?as_of=2999-01-01", "application/x-ndjson"),
     ("/audit/replay?user=ann", "application/json"),
 ]
 

@@ -29,10 +29,10 @@ pytestmark = pytest.mark.unit
 LATER = "2100-01-01"
 AUDITOR = Context(Principal("acme", "client/auditor", None, frozenset({"auditor", "program"})))
 READS = {
-    "history of a user": ("audit.history", {"invokerID": "ann"}),
+    "history of a user": ("audit.history", {"user": "ann"}),
     "history of a period": ("audit.history", {"since": "2000-01-01"}),
-    "state of a user": ("audit.state", {"invokerID": "ann", "asOf": LATER}),
-    "state of the tenant": ("audit.state", {"asOf": LATER}),
+    "state of a user": ("audit.state", {"user": "ann", "as_of": LATER}),
+    "state of the tenant": ("audit.state", {"as_of": LATER}),
     "replay": ("audit.replay", {"user": "ann"}),
     "export": ("people.export", {"user": "ann"}),
     "export as text": ("text", {"user": "ann"}),
@@ -84,8 +84,8 @@ def test_the_batch_size_does_not_change_any_answer(seed, is_compacted, monkeypat
         reads = [
             *READS.values(),
             ("audit.history", {"since": halfway}),
-            ("audit.history", {"invokerID": "ann", "agentID": "bot"}),
-            ("audit.state", {"asOf": halfway}),
+            ("audit.history", {"user": "ann", "agent": "bot"}),
+            ("audit.state", {"as_of": halfway}),
             ("audit.replay", {"user": "ann", "as_of": halfway}),
             ("people.export", {"user": "u1"}),
         ]

@@ -202,12 +202,12 @@ def test_the_audit_routes_list_an_erased_memory_with_or_without_an_agent_filter(
     shop.say(commands.delete_memory(shop.memory), commands.delete_memory(others))
     server = served(shop)
 
-    (erased,) = got(server, "state", invokerID="ann", asOf=before)["erased"]
-    assert [erased] == got(server, "state", invokerID="ann", agentID="bot", asOf=before)["erased"]
-    assert got(server, "history", invokerID="ann")["unknownStreams"] == 1
-    assert server.sap("GET", "/audit/history?invokerID=ann&stream=x").status_code == 400
-    assert server.sap("GET", "/audit/state?invokerID=ann&asOf=0:1").status_code == 400
-    assert served(shop, roles=()).sap("GET", "/audit/history?invokerID=ann").status_code == 403
+    (erased,) = got(server, "state", user="ann", as_of=before)["erased"]
+    assert [erased] == got(server, "state", user="ann", agent="bot", as_of=before)["erased"]
+    assert got(server, "history", user="ann")["unknownStreams"] == 1
+    assert server.sap("GET", "/audit/history?user=ann&stream=x").status_code == 400
+    assert server.sap("GET", "/audit/state?user=ann&as_of=0:1").status_code == 400
+    assert served(shop, roles=()).sap("GET", "/audit/history?user=ann").status_code == 403
 
 
 def test_guarantee_7_an_export_omits_data_that_is_erased_while_it_runs(tmp_path, monkeypatch):

@@ -60,14 +60,14 @@ def test_the_routes_apply_a_filter_or_reject_it(data, events):
         assert read("history", writer="anonymous", **period) == ["first", "last"]
         assert read("changes", writer="anonymous", **period) == ["last", "first"]
         assert read("changes", after="start", type="late", until=str(events[3].updated.date())) == ["late"]
-        assert read("changes", writer="token/other") == read("history", invokerID="ann", writer="token/other") == []
-        assert client.get("state?stream=run&asOf=2100-01-01").json()["unknown"]
+        assert read("changes", writer="token/other") == read("history", user="ann", writer="token/other") == []
+        assert client.get("state?stream=run&as_of=2100-01-01").json()["unknown"]
 
         for unsupported in (
-            *(f"history?invokerID=ann&{name}=x" for name in ("type", "session", "what", "find")),
-            *("changes?session=run", "usage?writer=x", "state?asOf=2100-01-01&writer=x", "replay?user=ann&type=x"),
+            *(f"history?user=ann&{name}=x" for name in ("type", "session", "what", "find")),
+            *("changes?session=run", "usage?writer=x", "state?as_of=2100-01-01&writer=x", "replay?user=ann&type=x"),
             "history?since=2027-01-02&until=2027-01-01",
-            *("changes?since=soon", "changes?type=", "state?asOf=2100-01-01&invokerID=ann&session="),
+            *("changes?since=soon", "changes?type=", "state?as_of=2100-01-01&user=ann&session="),
         ):
             assert client.get(unsupported).status_code in {400, 422}, unsupported
 

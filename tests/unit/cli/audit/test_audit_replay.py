@@ -28,7 +28,7 @@ def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> No
     assert "sha256" not in tenant[1]
     bring(data, delete_memory(memory))
     run("clients", "create", "--tenant", "acme")
-    said = run("audit", "replay", "--tenant", "acme", "--agent", "bot", "--invoker", "ann", "--as-of", "0:1").out
+    said = run("audit", "replay", "--tenant", "acme", "--agent", "bot", "--user", "ann", "--as-of", "0:1").out
     assert said.startswith("erased ")
     assert "likes" not in said
     nothing = run("audit", "replay", memory, "--as-of", "1999-01-01")
@@ -53,8 +53,8 @@ def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: P
 
     assert run("audit", "export", str(tmp_path / "nobody"), "--user", "eve").out.startswith("0 facts")
     usage = run("audit", "usage").out
-    assert "invoker cal" in usage
-    assert "invoker eve" not in usage
+    assert "user cal" in usage
+    assert "user eve" not in usage
 
 
 def test_replay_requires_a_valid_time_and_exactly_one_subject(run: Run, data: Path) -> None:

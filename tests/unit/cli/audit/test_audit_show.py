@@ -51,12 +51,12 @@ def test_json_output_has_one_entry_per_line(run: Run, memory: str) -> None:
 
 
 def test_an_owners_streams_and_a_single_message_can_be_shown(run: Run, data: Path, memory: str) -> None:
-    said = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--invoker", "ann")
+    said = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--user", "ann")
     assert said.out.count("memory-") == 2
     assert said.out.count("message-added") == 1
     message = next(f.headers["ce_subject"] for f in facts(data) if f.headers["ce_subject"].startswith("message/"))
     assert "message-added" in run("audit", "show", message.removeprefix("message/")).out
-    nobody = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--invoker", "eve")
+    nobody = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--user", "eve")
     assert nobody.code == 1
 
 

@@ -46,7 +46,7 @@ def test_an_export_is_imported_into_a_new_folder_that_verifies(
 
 
 def test_an_export_can_be_filtered_by_owner_stream_and_time(run: Run, tmp_path: Path, memory: str) -> None:
-    whose = ("--tenant", "acme", "--agent", "bot", "--invoker", "ann")
+    whose = ("--tenant", "acme", "--agent", "bot", "--user", "ann")
     assert "1 fact in" in run("audit", "export", str(tmp_path / "owner"), *whose).out
     assert "1 fact in" in run("audit", "export", str(tmp_path / "stream"), "--stream", memory).out
     assert "3 facts" in run("audit", "export", str(tmp_path / "early"), "--until", "0:3").out

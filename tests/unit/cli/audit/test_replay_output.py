@@ -119,8 +119,8 @@ def test_piped_output_includes_backfilled_dates(run):
     assert (result.code, result.err) == (0, "")
 
 
-def test_json_keeps_microseconds_even_on_a_terminal(read):
-    assert json.loads(read(*REPLAY, "--json").splitlines()[0])["known"] == 1_710_504_000_000_000
+def test_json_shows_backfilled_dates_as_text(read):
+    assert json.loads(read(*REPLAY, "--json").splitlines()[0])["known"] == THEN
 
 
 @pytest.mark.parametrize("verb", ["replay", "show"])

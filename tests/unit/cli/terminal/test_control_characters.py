@@ -21,7 +21,7 @@ OBEYED = set("\x9b\x7f\u202e\u2066\u200f\x1b\u2028")
     [
         ("log", "show"),
         ("log", "show", "--json"),
-        ("audit", "show", "--tenant", "acme", "--agent", "bot", "--invoker", HOSTILE),
+        ("audit", "show", "--tenant", "acme", "--agent", "bot", "--user", HOSTILE),
         ("audit", "replay", "--tenant", "acme", "--as-of", "2100-01-01"),
         ("audit", "replay", "--tenant", "acme", "--as-of", "2100-01-01", "--json"),
         ("people", "list", "--tenant", "acme"),

@@ -41,7 +41,7 @@ def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, st
     server = Server(no_auth=True)
     erasure: Any = {"content": '{"kind": "tenant"}', "headers": {"content-type": "text/plain"} | headers}
     assert server.send("POST", "/v1/admin/erasures", **erasure).status_code == 403
-    for path in ("/v1/memories", "/api/v2/memory/", "/audit/state?asOf=2026-01-01", "/metrics"):
+    for path in ("/v1/memories", "/api/v2/memory/", "/audit/state?as_of=2026-01-01", "/metrics"):
         answer = server.send("GET", path, headers=headers)
         assert (answer.status_code, "without authentication" in answer.text) == (403, True)
     assert server.world.envelopes == []

@@ -51,7 +51,7 @@ def test_the_history_of_a_memory_an_owner_and_a_command_is_served(pipeline: Any)
     server = served(pipeline)
     first, second = got(server, "history", stream=pipeline.memory)["entries"]
     assert (first["what"], second["changes"][0]["after"]) == ("memory-added", "likes coffee at night")
-    owner = got(server, "history", agentID="bot", invokerID="ann")
+    owner = got(server, "history", agent="bot", user="ann")
     assert [entry["what"] for entry in owner["entries"]] == ["memory-added", "memory-updated"]
     assert owner["unknownStreams"] == 1
     (done,) = got(server, "history", command="command-2")["entries"]
@@ -65,16 +65,16 @@ def test_the_history_of_a_memory_an_owner_and_a_command_is_served(pipeline: Any)
 def test_audit_state_and_search_can_be_queried_as_of_a_past_time(pipeline: Any) -> None:
     server = served(pipeline)
     then = to_text(NOON + 3_000)
-    state = got(server, "state", agentID="bot", invokerID="ann", asOf=to_text(NOON + 1_000))
+    state = got(server, "state", agent="bot", user="ann", as_of=to_text(NOON + 1_000))
     assert [row["content"] for row in state["rows"]] == ["likes tea in the morning"]
-    query = {"agentID": "bot", "invokerID": "ann", "query": "likes tea in the morning", "threshold": 0.9}
-    early = server.sap("POST", "/audit/search", json=query | {"asOf": to_text(NOON + 1_000)}).json()
+    query = {"agent": "bot", "user": "ann", "query": "likes tea in the morning", "threshold": 0.9}
+    early = server.sap("POST", "/audit/search", json=query | {"as_of": to_text(NOON + 1_000)}).json()
     assert [(hit["id"], round(hit["similarity"], 3)) for hit in early["value"]] == [(pipeline.memory, 1.0)]
     assert early["model"] == HashingEmbedder().model
-    late = server.sap("POST", "/audit/search", json=query | {"asOf": then}).json()
+    late = server.sap("POST", "/audit/search", json=query | {"as_of": then}).json()
     assert late["value"] == []
     assert [lost["stream"] for lost in late["erased"]] == [f"acme/memory/{pipeline.gone}"]
-    everything = got(server, "state", asOf="2100-01-01")
+    everything = got(server, "state", as_of="2100-01-01")
     assert {row["kind"] for row in everything["rows"]} == {"memory", "client", "policy"}
     assert "sha256" not in str(everything)
 
@@ -84,15 +84,15 @@ def test_a_search_of_the_past_finds_an_identical_text_at_the_highest_threshold()
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Trains cross bridges"))
     pipeline.say(add_memory("Trains cross rivers"))
-    query = {"agentID": "bot", "invokerID": "ann", "query": "Trains cross bridges", "threshold": 1.0}
-    found = served(pipeline).sap("POST", "/audit/search", json=query | {"asOf": to_text(NOON + 9_000)}).json()
+    query = {"agent": "bot", "user": "ann", "query": "Trains cross bridges", "threshold": 1.0}
+    found = served(pipeline).sap("POST", "/audit/search", json=query | {"as_of": to_text(NOON + 9_000)}).json()
     assert [hit["id"] for hit in found["value"]] == [memory]
 
 
 def test_audit_routes_need_the_auditor_role(pipeline: Any) -> None:
     plain = served(pipeline, roles=())
     token = {"authorization": f"Token {API_TOKEN}"}
-    for path in ("/audit/history?stream=x", "/audit/state?asOf=2026-01-01"):
+    for path in ("/audit/history?stream=x", "/audit/state?as_of=2026-01-01"):
         assert plain.sap("GET", path).status_code == 403
         assert plain.send("GET", path, headers=token).status_code == 403
         assert plain.send("GET", path).status_code == 401
@@ -102,13 +102,13 @@ def test_audit_routes_need_the_auditor_role(pipeline: Any) -> None:
 
 def test_guarantee_8_an_auditor_sees_only_their_own_tenant(pipeline: Any) -> None:
     server = served(pipeline, tenant="bolt")
-    assert [row["content"] for row in got(server, "state", asOf="2100-01-01")["rows"]] == ["of bolt"]
+    assert [row["content"] for row in got(server, "state", as_of="2100-01-01")["rows"]] == ["of bolt"]
     names = [pipeline.memory, pipeline.gone, f"acme/memory/{pipeline.memory}", name_singleton("acme", "access")]
     for name in names:
         assert got(server, "history", stream=name)["entries"] == []
-        assert got(server, "state", stream=name, asOf="2100-01-01") == {"rows": [], "erased": [], "unknown": True}
+        assert got(server, "state", stream=name, as_of="2100-01-01") == {"rows": [], "erased": [], "unknown": True}
     assert got(server, "history", command="command-2")["entries"] == []
-    owner = got(server, "history", agentID="bot", invokerID="ann")
+    owner = got(server, "history", agent="bot", user="ann")
     assert [entry["stream"] for entry in owner["entries"]] == [f"bolt/memory/{pipeline.other}"]
     assert owner["unknownStreams"] == 0
 
@@ -117,23 +117,23 @@ def test_guarantee_8_an_auditor_sees_only_their_own_tenant(pipeline: Any) -> Non
     "path",
     [
         "/audit/history",
-        "/audit/history?agentID=bot",
+        "/audit/history?agent=bot",
         "/audit/history?stream=x&command=y",
         "/audit/state",
-        "/audit/state?asOf=yesterday",
-        "/audit/state?asOf=2026-01-01&command=y",
+        "/audit/state?as_of=yesterday",
+        "/audit/state?as_of=2026-01-01&command=y",
     ],
 )
 def test_guarantee_10_a_malformed_audit_query_returns_400(pipeline: Any, path: str) -> None:
     response = served(pipeline).sap("GET", path)
     assert response.status_code == 400
-    assert response.json()["error"]["message"]
+    assert response.json()["detail"]
 
 
 def test_an_ndjson_response_reports_progress_before_the_result(pipeline: Any) -> None:
     server = served(pipeline)
     accept = {"accept": "application/x-ndjson"}
-    query = {"agentID": "bot", "invokerID": "ann", "query": "a cup of tea", "asOf": to_text(NOON + 1_500)}
+    query = {"agent": "bot", "user": "ann", "query": "a cup of tea", "as_of": to_text(NOON + 1_500)}
 
     def lines(method: str, path: str, **request: Any) -> list[Any]:
         response = server.sap(method, f"/audit/{path}", headers=accept, **request)
@@ -143,7 +143,7 @@ def test_an_ndjson_response_reports_progress_before_the_result(pipeline: Any) ->
     *before, last = lines("POST", "search", json=query | {"threshold": 0.0})
     assert last == {"result": server.sap("POST", "/audit/search", json=query | {"threshold": 0.0}).json()}
     assert {"progress": {"what": "embedding", "done": 1, "of": 1}} in before
-    assert lines("GET", "state", params={"asOf": "soon"})[-1]["error"]["code"] == "400"
+    assert lines("GET", "state", params={"as_of": "soon"})[-1]["error"]["status"] == 400
 
 
 @pytest.mark.parametrize(("error", "code"), [(Unavailable("the log is away"), "503"), (KeyError("a secret"), "500")])
@@ -155,8 +155,8 @@ def test_a_failed_ndjson_audit_ends_with_the_same_error_as_a_plain_request(pipel
     server = served(pipeline)
     question = {"stream": pipeline.memory}
     response = server.sap("GET", "/audit/history", headers={"accept": "application/x-ndjson"}, params=question)
-    assert response.json()["error"]["code"] == code
-    assert response.json() == server.sap("GET", "/audit/history", params=question).json()
+    assert response.json()["error"]["status"] == int(code)
+    assert response.json()["error"] == server.sap("GET", "/audit/history", params=question).json()
 
 
 def test_guarantee_8_audit_progress_reveals_nothing_of_other_tenants(pipeline: Any) -> None:

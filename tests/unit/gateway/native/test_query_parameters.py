@@ -14,7 +14,7 @@ from tests.support.gateway_fakes import Server
 pytestmark = pytest.mark.unit
 
 TOKYO = {"timezone": "Asia/Tokyo"}
-TIME_NAMES = re.compile(r"(answers_)?(since|until)|as_of|asOf|created|expires|expected|before")
+TIME_NAMES = re.compile(r"(answers_)?(since|until)|as_of|created|expires|expected|before")
 CURSORS = {("audit.changes", "before"), ("audit.erasures", "before")}
 
 
@@ -92,7 +92,7 @@ def test_a_date_covers_its_whole_day_in_the_zone(forward):
     start, end = "2026-02-28T15:00:00+00:00", "2026-03-01T14:59:59.999999+00:00"
     period = forward("events.page", {"since": "2026-03-01", "until": "2026-03-01"}, TOKYO)
     assert period == {"since": start, "until": end}
-    assert forward("audit.state", {"asOf": "2026-03-01"}, TOKYO) == {"asOf": end}
+    assert forward("audit.state", {"as_of": "2026-03-01"}, TOKYO) == {"as_of": end}
 
 
 def test_positions_and_the_callers_own_data_are_not_converted(forward):

@@ -70,7 +70,7 @@ def test_audit_usage_command_lists_and_filters_read_records(
     decided(run)
     keep(data, used(ANN, NOON), used(BOB, NOON + DAY, "token/t"), used(UsageScope(), NOON + 2, tenant="bolt"))
     assert [row["first"] for row in shown(run)] == [to_text(NOON), to_text(NOON + 2), to_text(NOON + DAY)]
-    assert [row["scope"] for row in shown(run, "--tenant", "acme", "--agent", "bot", "--invoker", "bob")] == [
+    assert [row["scope"] for row in shown(run, "--tenant", "acme", "--agent", "bot", "--user", "bob")] == [
         {"agent": "bot", "invoker": "bob"}
     ]
     assert [row["actor"] for row in shown(run, "--since", to_text(NOON + 1), "--tenant", "acme")] == ["token/t"]

@@ -84,8 +84,8 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
 
         order.add_many([{"type": "new"}] * 20)  # The log grows past the lost cursor.
         live = http.get("/audit/changes", headers={"accept": "text/event-stream", "last-event-id": follower.cursor})
-        assert (live.status_code, live.json()["error"]["reason"]) == (400, "start-again")
-        assert "reason" not in follower.fetch("misspelled")["error"]
+        assert (live.status_code, live.json()["reason"]) == (400, "start-again")
+        assert follower.fetch("misspelled")["reason"] == "invalid"
         assert [entry["fields"]["type"] for entry in follower.fetch(before_backup)["entries"]] == ["new", "new"]
 
         compare_example(memory, http, copy)

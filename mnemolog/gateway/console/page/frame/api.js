@@ -72,7 +72,7 @@ export async function readError(response) {
   return new ApiError(
     response.status,
     body?.error?.message ?? body?.detail ?? `The server answered ${response.status}.`,
-    body?.error,
+    body?.error ?? body ?? {},
   );
 }
 

@@ -27,7 +27,7 @@ export async function loadOwner(user, agent) {
 /** Add an owner's entries of the log, which only auditors may read. */
 export async function loadHistory(owner) {
   if (!hasRight("auditor")) return;
-  const history = await request("audit/history", { query: { agentID: owner.agent, invokerID: owner.user } });
+  const history = await request("audit/history", { query: { agent: owner.agent, user: owner.user } });
   owner.erasedNearby = history.unknownStreams;
   owner.entries = history.entries
     .filter((entry) => entry.time !== null)
@@ -85,7 +85,7 @@ export function selectState(owner) {
 /** Return the reads of this owner's data, or of all of the person's; none without a usage log. */
 export async function loadReads(owner) {
   try {
-    const { records } = await request("audit/usage", { query: { invokerID: owner.user } });
+    const { records } = await request("audit/usage", { query: { user: owner.user } });
     return records.filter(({ scope }) => [undefined, owner.agent].includes(scope.agent));
   } catch {
     return [];
