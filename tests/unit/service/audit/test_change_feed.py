@@ -96,7 +96,7 @@ def test_a_filtered_feed_still_delivers_erasures() -> None:
     """A feed consumer needs the erasures in order to delete its own copies."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Lives in Hamburg"))
-    start = str(len(pipeline.facts()))
+    *_, (start, _) = read_forwards(open_feed(pipeline), "start")
     pipeline.say(add_memory("Likes tea"), erase("memory", memory))
     entries = [entry for _, entry in read_forwards(open_feed(pipeline), start, ChangeFilter("acme", text="Hamburg"))]
     assert [(entry["what"], entry["stream"]) for entry in entries] == [("erased", f"acme/memory/{memory}")]
