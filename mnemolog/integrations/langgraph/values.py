@@ -44,7 +44,7 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
         return {"text": entry.text}
 
     value: Value = entry.metadata["value"]
-    if entry.version == 1 or entry.metadata.get("digest") == _hash_text(entry.text):
+    if entry.version == entry.base + 1 or entry.metadata.get("digest") == _hash_text(entry.text):
         return value
 
     # A different digest means that the text was edited. Without a digest, check the memory's history.

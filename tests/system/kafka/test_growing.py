@@ -9,15 +9,17 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import SessionEvent
 from mnemolog.cli.main import main
 from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, PersonIn, PersonNote, Things
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Accepted
+from mnemolog.domain.values.streams import own_id
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis
-from tests.support.sample_commands import add_memory, delete_memory, retire_memory
+from tests.support.sample_commands import add_memory, delete_memory, erase, put_memory, retire_memory
 from tests.support.system.audited_history import lived, projected, use
 from tests.support.system.gateways import Workers
 from tests.support.system.sequencers import Sequencers
@@ -88,6 +90,29 @@ def test_a_log_is_unchanged_after_moving_to_more_and_to_fewer_partitions(
     asyncio.run(projected(fourth))
     assert_audit_passed(ran(capsys, "audit", "verify"))
     assert len(heads(tmp_path / "back")) >= len(heads(tmp_path / "eight"))
+
+
+def test_guarantee_1_reused_names_continue_their_numbers_after_repartitioning(kafka, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    old = kafka.topics(1)
+    new = Cluster(old.servers, 2, f"{old.prefix}more.")
+    use(monkeypatch, old)
+
+    async def use_names(cluster):
+        """Open and delete a session and a keyed memory, and return their numbers."""
+        folder = tmp_path / cluster.prefix
+        folder.mkdir()
+        async with Sequencers(cluster, folder) as sequencers:
+            opening = SessionEvent(user="ann", session="cart", type="seen", expected=0).make_command()
+            (event,) = (await sequencers.tell(opening)).result.facts
+            (memory,) = (await sequencers.tell(put_memory("home", expected=0))).result.facts
+            for kind, fact in (("session", event), ("memory", memory)):
+                assert isinstance((await sequencers.tell(erase(kind, own_id(fact.stream)))).result, Accepted)
+        return event.sequence, memory.memory_version
+
+    assert asyncio.run(use_names(old)) == (0, 1)
+    ran(capsys, "topics", "repartition", "--to-partitions", "2", "--to-prefix", new.prefix)
+    assert asyncio.run(use_names(new)) == (1, 3)
 
 
 def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(

@@ -50,7 +50,7 @@ def write_memories(url, kept, stop):
 def publish_events(cluster, published, stop):
     with Publisher(cluster.servers, tenant="local", actor="agent/x", topic_prefix=cluster.prefix, inbox=True) as agent:
         for number in itertools.takewhile(lambda _: not stop.wait(0.02), itertools.count()):
-            event = SessionEvent(user=f"agent{number % 8}", session="run", type=f"step{number}")
+            event = SessionEvent(user=f"agent{number // 8}", session="run", type=f"step{number}")
             assert not agent.outcome(agent.publish(event), 180).result.repeated
             published.append(event.type)
 
@@ -80,7 +80,8 @@ def test_guarantee_5_an_upgrade_under_load_fails_no_write_and_keeps_a_followers_
         stack.run("topics", "create", "--replication", "3", "--min-insync", "2", source=release)
         old = {role: stack.start("worker", role, source=release) for role in ROLES}
         gateway = stack.start("serve", "--no-auth", source=release)
-        for process in (*old.values(), gateway):
+        second_sequencer = stack.start("worker", "sequencer", source=release)
+        for process in (*old.values(), second_sequencer, gateway):
             process.wait_ready()
         balancer = start_balancer(stack, gateway.port)
         url = f"http://127.0.0.1:{balancer.server_address[1]}"
@@ -107,14 +108,20 @@ def test_guarantee_5_an_upgrade_under_load_fails_no_write_and_keeps_a_followers_
             wait_until(lambda: newest in read_copy(file)[1])
 
         let_everybody_work()
-        for role in ROLES:
-            if role == "retention":
-                balancer.port = stack.start("serve", "--no-auth").wait_ready().port
-                gateway.stop()
-                let_everybody_work()
-            stack.start("worker", role).wait_ready()
-            old[role].stop()
+        old["retention"].stop()
+        stack.start("worker", "projector").wait_ready()
+        balancer.port = stack.start("serve", "--no-auth").wait_ready().port
+        gateway.stop()
+        old["projector"].stop()
+        let_everybody_work()
+        for sequencer in (old["sequencer"], second_sequencer):
+            stack.start("worker", "sequencer").wait_ready()
+            sequencer.stop(may_meet_new_facts=True)
             let_everybody_work()
+        stack.start("worker", "router").wait_ready()
+        old["router"].stop()
+        stack.start("worker", "retention").wait_ready()
+        let_everybody_work()
 
         stop_writing.set()
         for writer in writers:

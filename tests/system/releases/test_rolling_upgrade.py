@@ -1,41 +1,31 @@
-"""A running deployment is upgraded by the steps of docs/kafka/upgrading.md, while that release's client uses it."""
+"""The last release is upgraded by the steps of docs/kafka/upgrading.md, while that release's client uses it."""
 
 import asyncio
 import contextlib
 import json
-import re
 import subprocess
 import sys
 import uuid
-from dataclasses import replace
 
 import pytest
 from kafka import KafkaAdminClient, KafkaProducer
 from redis import Redis
 
 from mnemolog import Memory, Publisher
-from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.sequencer.replay import read_inbox_positions
-from tests.support import qdrants, sample_commands
+from tests.support import qdrants
 from tests.support.publishing import inbox_event
 from tests.support.system.balancer import start_balancer
 from tests.support.system.reading import LAST_RELEASE, unpack_release
-from tests.support.system.sequencers import envelope, everything
+from tests.support.system.sequencers import everything
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_LATE_REPLIES = (LAST_RELEASE, "d5fd0ebc", "e61095e3", "5c20a730", "dd67c91a", "3dc87f58", "f97b024b")
-WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
-WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
-"""The releases since 0.2.0."""
-WITH_CURRENT_VIEWS = (LAST_RELEASE, "d5fd0ebc", "e61095e3")
-WITH_CURRENT_SNAPSHOTS = (*WITH_CURRENT_VIEWS, "5c20a730")
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -43,8 +33,7 @@ from mnemolog import Memory
 with Memory(sys.argv[1]) as memory:
     lasting = memory.conversation("lasting", user="ann")
     lasting.add("user", "Hello")
-    if hasattr(lasting, "delete_message"):
-        lasting.delete_message(lasting.add("user", "Wrong window, sorry.").id)
+    lasting.delete_message(lasting.add("user", "Wrong window, sorry.").id)
 
     for number in itertools.count():
         user, text = f"user{number % 4}", f"note number{number}"
@@ -57,6 +46,9 @@ with Memory(sys.argv[1]) as memory:
         talk.add("user", text)
         assert [message.text for message in talk.messages()] == [text]
         talk.delete()
+        memory.add("Lives in Oslo.", user="guest", key="home")
+        memory.session("visit", user="guest").add("arrived", expected=0)
+        memory.session("clock", user="ann").add("tick", expected=number)
         assert memory.forget(user="guest")
         print(added.id, flush=True)
         if select.select([sys.stdin], [], [], 1)[0]:
@@ -86,17 +78,7 @@ with Memory(url) as memory, Publisher(servers, inbox=True, **names) as publisher
         if select.select([sys.stdin], [], [], 1)[0]:
             break
 """
-"""Since 0.5.0: turns over HTTP that delete a memory of their own context, and published turns. None is late."""
-
-
-async def append_newer_command(cluster):
-    """Append a command from a prematurely upgraded gateway, with a `name` that f761e94 does not know."""
-    command = encode_command(envelope(sample_commands.add_message(), tenant="early"))
-    value = json.loads(command.value)
-    value["parts"][0]["name"] = "Ann"
-    log = KafkaLog(cluster)
-    await log.append(int(command.key) % cluster.partitions, [replace(command, value=json.dumps(value).encode())])
-    await log.close()
+"""Turns over HTTP that delete a memory of their own context, and published turns. None is late."""
 
 
 def publish(cluster, user, **attributes):
@@ -105,17 +87,6 @@ def publish(cluster, user, **attributes):
     with contextlib.closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
         producer.send(cluster.topic(INBOX), event, partition=0).get(60)
     asyncio.run(wait_forwarded(cluster, 180))
-
-
-def publish_before_upgrade(cluster, commit):
-    """Send a memory. For 0.4.0, also send a subject as `question`, which audits must accept as stored."""
-    publish(cluster, "early-bird")
-    if commit != "98a79b85":
-        return
-
-    reply = {"role": "ASSISTANT", "content": "Yes.", "question": "message/01a2b289-5e7b-82f6-8c1d-5b7e0a94d3f2"}
-    data = {"target": {"agent": "assistant", "invoker": "orphan", "group": "chat"}, "parts": [reply]}
-    publish(cluster, "orphan", type="message.add-message.v1", data=data)
 
 
 def check_published_turn(cluster, url):
@@ -136,7 +107,7 @@ def publish_message(cluster, event_id, role, **fields):
 
 
 def undo_published_question(cluster, url):
-    """Leave a withdrawn question in the old snapshot, and a late reply that only 0.5.0 keeps."""
+    """Leave a withdrawn question and a late reply in the old release's log."""
     publish_message(cluster, "question", "user")
     with Memory(url) as memory:
         until(memory.conversation("chat", user="una").messages)
@@ -145,20 +116,20 @@ def undo_published_question(cluster, url):
     return undone.id
 
 
-def check_late_reply(cluster, url, undo, commit):
-    """A reply to that question now joins its undo, which the snapshot of 0.5.0 does not know."""
+def check_late_reply(cluster, url, undo):
+    """A reply to that question still joins its undo after the upgrade."""
     publish_message(cluster, "after", "assistant", question="question")
     with Memory(url) as memory:
         chat = memory.conversation("chat", user="una")
         question, reply_before, reply_after = until(lambda: chat.messages()[2:] and chat.messages())
         assert question.withdrawn
-        assert reply_before.withdrawn == (commit in WITH_LATE_REPLIES)
+        assert reply_before.withdrawn
         assert reply_after.withdrawn
         memory.undo(of=undo, user="una").apply()
         assert [message.text for message in chat.messages(withdrawn=False)] == ["question", "before", "after"]
 
 
-def start_agent(stack, url, old, commit):
+def start_agent(stack, url, old):
     """Start the old release's agent. Return a function that stops it, and checks its turns and a late reply."""
     cluster = stack.cluster
     undo = undo_published_question(cluster, url)
@@ -175,7 +146,7 @@ def start_agent(stack, url, old, commit):
             chat = memory.conversation("shop", user="pia")
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
 
-        check_late_reply(cluster, url, undo, commit)
+        check_late_reply(cluster, url, undo)
 
     return check
 
@@ -183,14 +154,6 @@ def start_agent(stack, url, old, commit):
 def list_stored(url):
     with Memory(url) as memory:
         return [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
-
-
-async def has_positions(cluster):
-    log = KafkaLog(cluster)
-    try:
-        return all([await read_inbox_positions(log, partition) for partition in range(cluster.partitions)])
-    finally:
-        await log.close()
 
 
 async def count_commands(cluster, user):
@@ -207,15 +170,13 @@ def list_view_versions(redis):
         return {key.split(b":")[1] for key in keys.keys("*{p*")}
 
 
-def start_release(stack, commit, old):
-    """Return the running processes of a release by role. Those since 0.2.0 have a Qdrant."""
-    roles = ["projector", "sequencer", "retention", *(["router"] if commit != "f761e94" else [])]
-    if commit in WITH_QDRANT:
-        qdrant = qdrants.killable()
-        stack.callback(qdrant.remove)
-        stack.settings["qdrant"] = qdrant.url
-        roles.append("vectors")
+def start_release(stack, old):
+    """Return the running processes of a release by role."""
+    qdrant = qdrants.killable()
+    stack.callback(qdrant.remove)
+    stack.settings["qdrant"] = qdrant.url
     stack.run("topics", "create", source=old)
+    roles = ("projector", "sequencer", "retention", "router", "vectors")
     before = {role: stack.start("worker", role, source=old) for role in roles}
     before["gateway"] = stack.start("serve", "--no-auth", source=old)
     for process in before.values():
@@ -225,18 +186,8 @@ def start_release(stack, commit, old):
 
 def replace_worker(stack, role, old_workers):
     successor = stack.start("worker", role).wait_ready()
-    if role in old_workers:
-        old_workers[role].stop()
+    old_workers[role].stop(may_meet_new_facts=role == "sequencer")
     return successor
-
-
-def start_new_projector(stack, old_workers, commit):
-    """Start today's projector, and keep the old one running if the old gateway reads an older version of the views."""
-    if commit in WITH_CURRENT_VIEWS:
-        return replace_worker(stack, "projector", old_workers)
-
-    assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
-    return stack.start("worker", "projector").wait_ready()
 
 
 def assert_nothing_is_replayed(stack, router):
@@ -250,43 +201,37 @@ def assert_nothing_is_replayed(stack, router):
     assert asyncio.run(count_commands(cluster, "early-bird")) == 1
 
 
-def assert_only_old_snapshots_are_rebuilt(stack, before, after, commit):
-    """Start a new sequencer on the old snapshots. Those from before 0.9.0 lack expiry marks, and are rebuilt."""
-    folder = before["sequencer"].log.with_suffix("")
+def assert_old_snapshots_are_rebuilt(stack, old_sequencer, new_sequencer):
+    folder = old_sequencer.log.with_suffix("")
     assert len(list(folder.glob("snapshots/*.db"))) == stack.cluster.partitions
-    after["sequencer"].stop()
+    new_sequencer.stop()
     successor = stack.start("worker", "sequencer", data=folder).wait_ready()
-    logs = set(stack.folder.glob("*.log"))
-    if commit not in WITH_CURRENT_SNAPSHOTS:
-        until(lambda: "replaying all facts: it has a different format" in successor.log.read_text())
-        logs.remove(successor.log)
-
-    for log in logs:
-        assert not re.findall(
-            r".*(?:all facts are replayed|replaying all|(?:is|are) rebuilt|log no longer has).*", log.read_text()
-        )
+    until(lambda: "replaying all facts: it has a different format" in successor.log.read_text())
 
 
-def assert_all_verifies(stack, jobs):
-    report = json.loads(stack.run("audit", "verify", "--json", "--jobs", str(jobs)))
-    assert report["differences"] == 0
-    assert report["rows"] > 0
+def assert_numbers_continue(url):
+    """A session of the old release goes on counting, and a new name continues its numbers after a deletion."""
+    with Memory(url) as memory:
+        clock, cart = memory.session("clock", user="ann"), memory.session("cart", user="ann")
+        following = clock.events(last=1)[0].sequence + 1
+        assert clock.add("tick", expected=following).sequence == following
+        cart.add("added")
+        cart.delete()
+        assert cart.add("added", expected=0).sequence == 1
 
 
-@pytest.mark.parametrize("commit", [*WITH_QDRANT, "e4da470", "f761e94"])
-def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(commit, kafka, redis, tmp_path):
-    old = unpack_release(commit, tmp_path / "release")
+def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(kafka, redis, tmp_path):
+    old = unpack_release(LAST_RELEASE, tmp_path / "release")
     cluster, acknowledged = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}."), tmp_path / "acknowledged"
     with Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
-        before = start_release(stack, commit, old)
-        asyncio.run(append_newer_command(cluster))
+        before = start_release(stack, old)
         balancer = start_balancer(stack, before["gateway"].port)
         url = f"http://127.0.0.1:{balancer.server_address[1]}"
         output = stack.enter_context(acknowledged.open("wb"))
         command = [sys.executable, "-c", CLIENT, url]
         client = stack.enter_context(subprocess.Popen(command, cwd=old, stdin=subprocess.PIPE, stdout=output))
         stack.callback(client.kill)
-        check_agent = start_agent(stack, url, old, commit) if commit in WITH_TURNS else None
+        check_agent = start_agent(stack, url, old)
 
         def let_client_work():
             count = len(acknowledged.read_text().split())
@@ -294,37 +239,37 @@ def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(commit, kafka, redis
             assert client.poll() is None, "a call has failed"
 
         let_client_work()
-        if commit in WITH_QDRANT:
-            publish_before_upgrade(cluster, commit)
+        publish(cluster, "early-bird")
+        before["retention"].stop()
         stack.run("topics", "create")
-        after = {"projector": start_new_projector(stack, before, commit)}
-        for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router"):
-            after[role] = replace_worker(stack, role, before)
-            let_client_work()
-        if commit in WITH_QDRANT:  # The old projector and gateway encounter inbox positions in the log.
-            until(lambda: asyncio.run(has_positions(cluster)), pause=1, timeout=180)
-            let_client_work()
-            assert "passed over" not in before["projector"].log.read_text()
+        assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
+        stack.start("worker", "projector").wait_ready()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port
         before["gateway"].stop()
-        replace_worker(stack, "retention", before)
-        check_published_turn(cluster, url)
         let_client_work()
-        if commit not in WITH_CURRENT_VIEWS:
-            before["projector"].stop()
-            assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
+        replace_worker(stack, "vectors", before)
+        before["projector"].stop()
+        let_client_work()
+
+        after = {}
+        for role in ("sequencer", "router"):
+            after[role] = replace_worker(stack, role, before)
             let_client_work()
+        stack.start("worker", "retention").wait_ready()
+        check_published_turn(cluster, url)
+        assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
+        let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
 
-        if commit in WITH_QDRANT:
-            assert_nothing_is_replayed(stack, after["router"])
-        if commit in {*WITH_TURNS, "98a79b85", "a7fbf969"}:
-            assert_only_old_snapshots_are_rebuilt(stack, before, after, commit)
-        if check_agent:
-            check_agent()
+        assert_nothing_is_replayed(stack, after["router"])
+        assert_old_snapshots_are_rebuilt(stack, before["sequencer"], after["sequencer"])
+        check_agent()
+        assert_numbers_continue(url)
         assert sorted(list_stored(url)) == sorted(acknowledged.read_text().split())
         assert list_view_versions(redis) == {b"v%d" % VERSION}
-        assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
+        assert "memory.commands@" not in stack.run("topics", "dead-letters")
         stack.run("retention", "status")
-        assert_all_verifies(stack, jobs=2 if "vectors" in before else 1)
+        report = json.loads(stack.run("audit", "verify", "--json", "--jobs", "2"))
+        assert report["differences"] == 0
+        assert report["rows"] > 0

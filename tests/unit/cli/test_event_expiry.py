@@ -118,7 +118,7 @@ def test_an_expired_session_leaves_no_name_and_can_be_reopened_or_imported(run, 
         memory.import_person(export)
         assert [event.sequence for event in imported.events()] == [0, 1, 2]
         imported.delete()
-        assert imported.add("tick").sequence == 0
+        assert imported.add("tick").sequence == 3
 
         run("people", "hold", "held")
         held.add("tick")

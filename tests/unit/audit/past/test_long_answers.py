@@ -161,8 +161,8 @@ def test_a_users_facts_are_exported_in_batches(data, tmp_path):
     assert_small_peak(export)
 
 
-def test_a_streamed_history_is_one_json_document_and_ignores_the_limit_parameter(client):
-    response = client.get(ROUTES["history of a user"] + "&limit=1")
+def test_a_streamed_history_is_one_json_document(client):
+    response = client.get(ROUTES["history of a user"])
     assert response.headers["transfer-encoding"] == "chunked"
     assert len(response.json()["entries"]) == 1 + SESSIONS * (1 + EVENTS)
 

@@ -65,9 +65,10 @@ export function selectState(owner) {
     const memory = memories.get(id);
     if (!memory) continue;
     if (what === "memory-restored" && Date.parse(memory.expires) <= Date.parse(time)) memory.expires = null;
+    const skipped = fields.base ? fields.base - (memory.base ?? 0) : 0; // the versions of other memories with this key
     Object.assign(memory, fields, {
       updated: time,
-      version: memory.version + 1,
+      version: memory.version + skipped + 1,
       text: fields.content ?? memory.text,
     });
     if (what === "memory-retired") memory.retired = memory.why;
