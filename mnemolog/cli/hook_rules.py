@@ -103,7 +103,7 @@ def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
     """
     for agent in CODING_AGENTS.values():
         user_path = agent.locate_user_settings()
-        for path in (user_path, *agent.list_project_settings(Path.cwd())):
+        for path in (user_path, agent.locate_project_settings(Path.cwd())):
             if (arguments := read_hook_arguments(path, agent.choose_shell())) is None:
                 continue
             parse_hook_options(arguments, installed := argparse.Namespace())
