@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Span
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Drop, Put, Rank
 from mnemolog.projections.redis_store import files as files_module
-from mnemolog.projections.redis_store import kvrocks
+from mnemolog.projections.redis_store import address_watch, kvrocks
 from mnemolog.projections.redis_store import store as store_module
 from mnemolog.projections.redis_store.client import Link, connect
 from mnemolog.projections.redis_store.dump import RedisDump
@@ -59,7 +59,8 @@ class Views:
 
 
 @pytest.fixture
-def start():
+def start(monkeypatch):
+    monkeypatch.setattr(address_watch, "_HANDOVER_SECONDS", 0)
     with asyncio.Runner() as runner:
         started = []
         yield lambda *settings: started.append(Views(runner, settings)) or started[-1]

@@ -69,3 +69,37 @@ async def test_guarantee_10_stray_records_after_the_replay_do_not_block_the_firs
         await sequencers.tell(add_memory())
         await sequencers.log.end(0)
         assert [fact.offset for fact in await sequencers.facts()] == [3], "no transaction was aborted"
+
+
+@asynccontextmanager
+async def begin_with_marker(cluster):
+    """Imitate Redpanda, whose transactions begin with an offset that stops committed reads until they end."""
+    async with cluster.producer(transactional_id=f"{cluster.prefix}marker") as producer:
+        await producer.begin_transaction()
+        await producer.send_and_wait(cluster.topic(FACTS), b"begin", key=b"begin", partition=0)
+        yield
+        await producer.abort_transaction()
+
+
+@story
+async def test_guarantee_2_a_marker_at_the_start_of_a_transaction_does_not_block_the_first_commit(cluster, tmp_path):
+    async with Sequencers(cluster, tmp_path) as sequencers:
+        await sequencers.append(envelope(add_memory()))
+        async with begin_with_marker(cluster):
+            await sequencers.drain()
+        await sequencers.log.end(0)
+        assert [fact.offset for fact in await sequencers.facts()] == [1], "no transaction was aborted"
+
+
+@story
+async def test_guarantee_1_a_missed_fact_is_found_behind_an_open_transaction(cluster, tmp_path):
+    async with begin_with_marker(cluster):
+        async with Sequencers(cluster, tmp_path) as first:
+            await first.append(envelope(add_memory("first")))
+            await first.log.bounds(0)
+            await first.each[0].step()
+
+        (tmp_path / "second").mkdir()
+        async with Sequencers(cluster, tmp_path / "second") as second:
+            with pytest.raises(MissedFacts, match="ends at offset 0, but it ends at 3"):
+                await second.drain()

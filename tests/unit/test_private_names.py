@@ -30,7 +30,11 @@ PRIVATE_NAMES = {
         ),
         "uvicorn:Server": "main_loop on_tick server_state should_exit",
     },
-    "redis": {"redis.asyncio.connection:Connection": "_connect _connection_arguments"},
+    "redis": {
+        "redis.asyncio.connection:Connection": "_connect _connection_arguments",
+        "redis.asyncio.connection:SSLConnection": "ssl_context",
+        "redis.asyncio.connection:RedisSSLContext": "context",
+    },
     "kafka-python": {
         "kafka:KafkaProducer": "_metadata _sender",
         "kafka.cluster:ClusterMetadata": "config partitions_for_topic",
@@ -47,7 +51,7 @@ PRIVATE_NAMES = {
         ),
         "aiokafka.cluster:ClusterMetadata": "_partitions need_all_topic_metadata",
         "aiokafka.protocol.fetch:FetchRequest": "_CLASSES _rack_id",
-        "aiokafka.conn:AIOKafkaConnection": "_on_close_cb _requests _writer",
+        "aiokafka.conn:AIOKafkaConnection": "_on_close_cb _requests _send_sasl_token _writer",
         "aiokafka.consumer.group_coordinator:GroupCoordinator": "coordinator_id request_rejoin",
         "aiokafka.producer.message_accumulator:MessageAccumulator": "_batches fail_all",
         "aiokafka.producer.message_accumulator:MessageBatch": "_drain_waiter",

@@ -23,10 +23,12 @@ from typing import Any, TypeAlias
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.admin.config_resource import ConfigResourceType
 from aiokafka.client import AIOKafkaClient, ConnectionGroup
 from aiokafka.cluster import ClusterMetadata
 from aiokafka.conn import CloseReason
 from aiokafka.errors import KafkaError
+from aiokafka.protocol.admin import DescribeConfigsRequest
 from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
@@ -82,6 +84,15 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
         view.need_all_topic_metadata = True  # Do not log a missing topic.
         view.update_metadata(response)
         return view
+
+    async def fetch_setting(self, broker: int, topic: str, name: str) -> str | None:
+        """Return a topic's setting as one broker sees it, "" if the broker withholds it, or None without a response."""
+        response = await self.ask(broker, DescribeConfigsRequest([(ConfigResourceType.TOPIC, topic, [name])]))
+        if response is None:
+            return None
+        # A resource is (error code, error message, type, name, entries), and an entry starts with (name, value).
+        values = {entry[0]: entry[1] for resource in response.resources for entry in resource[4]}
+        return values.get(name) or ""
 
     def rank_brokers(self, brokers: Iterable[int]) -> list[int]:
         """Return the live ones among these brokers, with the silent ones last."""

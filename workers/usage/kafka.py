@@ -24,7 +24,7 @@ from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decod
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka_cluster import ELECTION_SECONDS, Cluster, close_quietly, limit_wait
 from mnemolog.workers.log.kafka_offsets import fetch_ends
 
 _log = logging.getLogger(__name__)
@@ -150,7 +150,8 @@ class KafkaUsage:
                 await producer.send(self._topic, value, key=key, partition=partition)
                 for partition, key, value in records
             ]
-            await asyncio.gather(*deliveries)
+            async with limit_wait(ELECTION_SECONDS, "acknowledgement"):  # `send` has its own timeout.
+                await asyncio.gather(*deliveries)
         except KafkaError as error:
             if producer is not None:
                 await self._drop(producer)

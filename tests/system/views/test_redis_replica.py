@@ -10,6 +10,7 @@ import pytest
 
 from deploy.stack.kafka import free_port
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.redis_store import address_watch
 from tests.support.redis_servers import RedisServer
 from tests.support.system.redis_deployment import Deployment, counted, story
 from tests.support.waiting import until
@@ -42,8 +43,9 @@ class Pair:
 
 
 @pytest.fixture
-def pair() -> Iterator[Pair]:
+def pair(monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     """Start both servers, with the address pointing to the master."""
+    monkeypatch.setattr(address_watch, "_HANDOVER_SECONDS", 0.1)
     port = free_port()
     master = RedisServer(port=port)
     replica = RedisServer("--replicaof", "127.0.0.1", str(port))

@@ -9,6 +9,7 @@ from aiokafka.errors import IllegalOperation, KafkaError, ProducerFenced
 
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.topics import FACTS, OUTCOMES
+from mnemolog.workers.log import kafka_transaction
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_records import ProducedRecord
 from mnemolog.workers.log.kafka_transaction import Writer
@@ -33,6 +34,14 @@ async def open_failing_writer(error, broker_error=None):
 async def test_guarantee_9_a_commit_that_fails_unexpectedly_is_not_reported_as_stored():
     writer = await open_failing_writer(RuntimeError("a bug in the client"))
     with pytest.raises(RuntimeError, match="a bug in the client"):
+        await writer.commit({})
+
+
+@story
+async def test_a_commit_that_kafka_never_answers_times_out(monkeypatch):
+    monkeypatch.setattr(kafka_transaction, "_PATIENCE_FACTOR", 0.001)
+    writer = await open_failing_writer(asyncio.Event().wait)
+    with pytest.raises(Unavailable, match="no commit after"):
         await writer.commit({})
 
 

@@ -11,9 +11,10 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthoriza
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import START, CommandRecord, Transaction
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS
-from mnemolog.workers.log import kafka
+from mnemolog.workers.log import kafka, kafka_cluster
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.usage import kafka as kafka_usage
 from tests.support.doubles.kafka_offsets import trust_fake_consumers
 from tests.support.system.sequencers import story
 
@@ -57,7 +58,7 @@ def broker(monkeypatch):
         broker.writers.append(AsyncMock(commit=AsyncMock(return_value={FACTS: 10})))
         return broker.writers[-1]
 
-    def make_reader(_cluster, _topic, _partition, admit):
+    def make_reader(_cluster, _topic, _partition, admit, **_):
         async def read(start, _limit, known_end):
             broker.known_ends.append(known_end)
             if broker.error:
@@ -122,6 +123,25 @@ async def test_guarantee_9_an_append_fails_if_no_producer_starts(log, monkeypatc
     monkeypatch.setattr(Cluster, "producer", lambda _: AsyncMock(start=AsyncMock(side_effect=KafkaError)))
     with pytest.raises(Unavailable, match="did not accept the commands"):
         await log.append(0, [COMMAND])
+
+
+@pytest.mark.parametrize("step", ["start", "delivery"])
+@pytest.mark.parametrize("writer", ["log", "usage"])
+@story
+async def test_a_write_that_kafka_never_answers_times_out(log, monkeypatch, writer, step):
+    """A broker without a controller gives out no producer ids, and one without followers acknowledges nothing."""
+    producer = AsyncMock(send=AsyncMock(return_value=make_delivery()))
+    if step == "start":
+        producer.start = asyncio.Event().wait
+    monkeypatch.setattr(Cluster, "producer", lambda _: producer)
+    monkeypatch.setattr(kafka, "_DELIVERY_SECONDS", 0.01)
+    for module in (kafka_cluster, kafka_usage):
+        monkeypatch.setattr(module, "ELECTION_SECONDS", 0.01)
+
+    usage = kafka_usage.KafkaUsage(Cluster("unused"))
+    with pytest.raises(Unavailable, match="a broker may be cut off"):
+        await (log.append(0, [COMMAND]) if writer == "log" else usage.append_empty_records())
+    producer.stop.assert_awaited_once()
 
 
 @story

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import aiokafka.client
 import pytest
 from aiokafka import TopicPartition
-from aiokafka.errors import KafkaTimeoutError, NotLeaderForPartitionError
+from aiokafka.errors import KafkaTimeoutError, NotLeaderForPartitionError, TopicAuthorizationFailedError
+from aiokafka.protocol.admin import DescribeConfigsRequest, DescribeConfigsResponse_v0
 from aiokafka.protocol.metadata import MetadataRequest, MetadataResponse_v5
 from aiokafka.protocol.offset import OffsetResponse_v3
 
@@ -37,6 +38,7 @@ class View:
     in_sync: str
     listed: str
     end: int = NEW
+    delay: float = 0
 
 
 BEFORE = View(1, "123", "123", OLD)
@@ -48,6 +50,8 @@ class Network:
 
     def __init__(self):
         self.views, self.replicas, self.requests = {}, "123", []
+        self.min_in_sync = "1"
+        """The topic's setting, or None if clients may not read it."""
 
     async def connect(self, _host, port, **_):
         return Connection(self, port)
@@ -71,6 +75,12 @@ class Connection:
         if (view := self._network.views.get(self._broker)) is None:
             await asyncio.sleep(0.2)
             raise TimeoutError
+        await asyncio.sleep(view.delay)
+        if isinstance(request, DescribeConfigsRequest):
+            value = self._network.min_in_sync
+            entries = [("min.insync.replicas", value, False, False, False)] if value else []
+            code = 0 if value else TopicAuthorizationFailedError.errno
+            return DescribeConfigsResponse_v0(0, [(code, None, 2, TP.topic, entries)])
         if isinstance(request, MetadataRequest):
             partition = (0, 0, view.leader, [*map(int, self._network.replicas)], [*map(int, view.in_sync)], [])
             topics = [] if request._topics == [] else [(0, TP.topic, False, [partition])]
@@ -120,6 +130,15 @@ async def open_consumer():
             {1: View(1, "13", "13"), 2: View(2, "123", "123", OLD), 3: View(1, "13", "13")},
             id="a follower was replaced",
         ),
+        pytest.param("123", {1: BEFORE, 2: BEFORE, 3: View(3, "3", "3")}, id="two brokers are cut off together"),
+        pytest.param(
+            "123", {1: BEFORE, 2: BEFORE, 3: View(3, "3", "3", delay=0.2)}, id="and the third one answers slowly"
+        ),
+        pytest.param(
+            "123",
+            {1: View(1, "13", "123"), 2: View(2, "2", "2", OLD), 3: View(1, "13", "13")},
+            id="a replaced follower has never heard of the others",
+        ),
         pytest.param("123", {1: View(1, "123", "123"), 2: None, 3: View(1, "123", "123")}, id="a follower is silent"),
         pytest.param("123", {1: View(1, "1", "1"), 2: None, 3: None}, id="the only replica that is left"),
         pytest.param("123", {1: View(1, "123", "1")}, id="a service that hides its replicas"),
@@ -152,6 +171,45 @@ async def test_guarantee_5_an_end_that_cannot_be_confirmed_is_an_error(network, 
             await fetch_ends(consumer, [TP])
 
 
+@pytest.mark.parametrize(
+    ("replicas", "in_sync", "minimum", "refusal"),
+    [
+        ("123", "1", "2", "fewer than 2 replicas are in sync"),
+        ("12", "1", "2", "fewer than 2 replicas are in sync"),
+        ("12345", "12", "3", "fewer than 3 replicas are in sync"),
+        ("123", "1", None, "grant this client DescribeConfigs"),
+        ("123", "1", "1", ""),
+        ("1234", "12", "2", ""),
+        ("1234", "12", None, ""),
+    ],
+)
+@story
+async def test_guarantee_5_a_minority_is_only_believed_while_kafka_would_accept_its_writes(
+    network, monkeypatch, replicas, in_sync, minimum, refusal
+):
+    """Below the minimum, Kafka may have elected a replica that the old leader believes to be out of sync."""
+    network.replicas, network.min_in_sync = replicas, minimum
+    network.views = {int(broker): View(1, in_sync, in_sync) for broker in in_sync}
+    async with open_consumer() as consumer:
+        if refusal:
+            monkeypatch.setattr(kafka_offsets, "_TIMEOUT_SECONDS", 0.6)
+            with pytest.raises(KafkaTimeoutError, match=refusal):
+                await fetch_ends(consumer, [TP])
+        else:
+            assert await fetch_ends(consumer, [TP]) == {TP: NEW}
+
+
+@story
+async def test_only_the_first_lookup_waits_for_a_silent_follower(network, monkeypatch):
+    network.views = {1: View(1, "123", "123"), 2: View(1, "123", "123", delay=600), 3: View(1, "123", "123")}
+    monkeypatch.setattr(kafka_offsets, "_IN_SYNC_PATIENCE_SECONDS", 0.05)
+    async with open_consumer() as consumer:
+        for _ in range(3):
+            assert await fetch_ends(consumer, [TP]) == {TP: NEW}
+            await asyncio.sleep(0)
+    assert [broker for broker, _ in network.requests].count(2) == 1
+
+
 @story
 async def test_a_silent_replica_that_is_out_of_sync_is_not_waited_for(network, monkeypatch):
     network.replicas, network.views = "12", {1: View(1, "1", "12")}
@@ -174,9 +232,9 @@ async def test_an_unconfirmed_end_names_the_replicas_that_have_not_confirmed_it(
             await fetch_ends(consumer, [TP])
 
 
-@pytest.mark.parametrize(("replicas", "requests"), [("1", 1), ("123", 2)])
+@pytest.mark.parametrize(("replicas", "requests"), [("1", 1), ("123", 3)])
 @story
-async def test_a_confirmation_costs_at_most_one_request(network, monkeypatch, replicas, requests):
+async def test_a_confirmation_costs_one_request_for_each_follower(network, monkeypatch, replicas, requests):
     monkeypatch.setattr(kafka_offsets, "_PATIENCE_SECONDS", 600)
     network.replicas, network.views = replicas, dict.fromkeys([1, 2, 3], View(1, replicas, "123"))
     async with open_consumer() as consumer:
