@@ -155,6 +155,17 @@ def stale_broker_at_takeover(lab, _workload):
     lab.processes.restart(owner)
 
 
+def stale_last_replica(lab, workload):
+    """A broker is cut off from its peers while it is the only in-sync replica, but clients still reach it."""
+    broker = lab.brokers.find_leader(FACTS)
+    lab.network.drop(BROKERS, [broker], port=9092)  # Its followers fall behind, but it still reaches the controller.
+    lab.brokers.wait_until_alone(FACTS)
+    time.sleep(2)  # The broker itself must learn of this.
+    workload.begin_fault()
+    lab.network.cut([broker], BROKERS)
+    yield broker
+
+
 def stale_controller(lab, _workload):
     """The active controller hears its peers and its clients, but its peers do not hear it."""
     broker = lab.brokers.find_controller()
@@ -189,3 +200,4 @@ BROKER_CUTS = [
 ROUTINE_EVENTS = [Fault(rolling_restart), Fault(handback), Fault(moved_broker), Fault(idle)]
 STALE_BROKERS = [Fault(stale_broker), Fault(stale_broker_for_gateways), Fault(stale_controller)]
 STALE_TAKEOVER = Fault(stale_broker_at_takeover)
+STALE_LAST_REPLICA = Fault(stale_last_replica)

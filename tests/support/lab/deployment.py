@@ -42,7 +42,7 @@ class Lab:
         self.stores.start()
         self.brokers.start()
         self.stores.settle()
-        self._run("topics", "create", "--replication", "3", "--min-insync", "2")
+        self._run("topics", "create")
         for host in APPS:
             role = ["worker", WORKERS[host]] if host in WORKERS else ["serve"]
             self.processes.start(host, *_MNEMOLOG, *role, "--data", f"data-{host}")

@@ -62,11 +62,12 @@ class Network:
         self._names[name] = targets
         self._write_hosts_file()
 
-    def drop(self, sources, targets):
+    def drop(self, sources, targets, port=None):
         """Drop the packets from `sources` when they arrive at `targets`, so that no sender gets an error."""
+        only_port = f"tcp dport {port}" if port else ""
         for target in targets:
             if senders := [source for source in sources if source != target]:
-                self._filter(target, f"add rule inet lab cuts ip saddr {_format_set(senders)} drop")
+                self._filter(target, f"add rule inet lab cuts ip saddr {_format_set(senders)} {only_port} drop")
 
     def cut(self, these, those=HOSTS):
         """Drop the packets between two groups of hosts, in both directions."""

@@ -45,6 +45,23 @@ def redis_split_projector(lab, _workload):
     yield from _fail_over_except_for(lab, lab.find_owner("projector"))
 
 
+def redis_replaced(lab, _workload):
+    """Redis' name moves to an empty server, and later back, while the old master keeps answering."""
+    with lab.stores.replace() as master:
+        yield master
+
+
+def redis_restarts_beside_replica(lab, _workload):
+    """The Redis master restarts, while its name also resolves to the replica."""
+    master = lab.stores.find_master()
+    lab.network.point_name("redis", sorted(PAIR, key=lambda host: host != master))
+    lab.processes.stop(master)
+    time.sleep(5)
+    lab.processes.restart(master)
+    yield master
+    lab.network.point_name("redis", [master])
+
+
 def overloaded_redis(lab, _workload):
     """Redis stalls for three seconds at a time."""
     master, ending = lab.stores.find_master(), threading.Event()
@@ -114,3 +131,4 @@ REDIS_FAULTS = [
     Fault(cluster_first_node, "cluster"),
     Fault(cluster_split, "cluster"),
 ]
+REDIS_MOVES = [Fault(redis_replaced), Fault(redis_restarts_beside_replica)]

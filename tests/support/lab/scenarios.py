@@ -9,22 +9,29 @@ import re
 import time
 from dataclasses import dataclass
 
-from tests.support.lab.broker_faults import BROKER_CUTS, ROUTINE_EVENTS, STALE_BROKERS, STALE_TAKEOVER
+from tests.support.lab.broker_faults import (
+    BROKER_CUTS,
+    ROUTINE_EVENTS,
+    STALE_BROKERS,
+    STALE_LAST_REPLICA,
+    STALE_TAKEOVER,
+)
 from tests.support.lab.fault import Fault
 from tests.support.lab.hosts import APPS, WORKERS
-from tests.support.lab.redis_faults import REDIS_FAULTS
+from tests.support.lab.redis_faults import REDIS_FAULTS, REDIS_MOVES
 from tests.support.lab.worker_faults import WORKER_CUTS
 
+_STALE_FAULTS = [*STALE_BROKERS, STALE_TAKEOVER, STALE_LAST_REPLICA]
 FAULTS = {
     fault.name: fault
-    for fault in [*BROKER_CUTS, *ROUTINE_EVENTS, *STALE_BROKERS, STALE_TAKEOVER, *WORKER_CUTS, *REDIS_FAULTS]
+    for fault in [*BROKER_CUTS, *ROUTINE_EVENTS, *_STALE_FAULTS, *WORKER_CUTS, *REDIS_FAULTS, *REDIS_MOVES]
 }
 _PARTS = {
     "brokers": [fault.name for fault in [*BROKER_CUTS, *ROUTINE_EVENTS]],
     # Whether a client picks the stale broker depends on chance.
-    "stale": [fault.name + suffix for suffix in ("", ".2", ".3") for fault in [*STALE_BROKERS, STALE_TAKEOVER]],
+    "stale": [fault.name + suffix for suffix in ("", ".2", ".3") for fault in _STALE_FAULTS],
     "workers": [fault.name for fault in WORKER_CUTS],
-    "redis": [fault.name for fault in REDIS_FAULTS],
+    "redis": [fault.name for fault in [*REDIS_MOVES, *REDIS_FAULTS]],
     "combinations": [f"combination-{seed}" for seed in range(1, 13)],
 }
 PARTS = {

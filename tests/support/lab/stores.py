@@ -14,7 +14,7 @@ from tests.support.lab.shell import wait_for
 
 PAIR = STORES[:2]
 CLUSTER_MASTERS, _CLUSTER_REPLICAS = STORES[:3], STORES[3:]
-_SENTINEL = STORES[2]
+_SENTINEL, _SPARE = STORES[2:4]
 _PORT = 6379
 _SLOTS = 16_384
 _SETTINGS = ["--protected-mode", "no", "--save", "", "--maxmemory", "300mb", "--repl-diskless-sync-delay", "0"]
@@ -88,9 +88,19 @@ class Stores:
         self._network.heal()
         _ask(old_master, "REPLICAOF", ADDRESSES[new_master], _PORT)
 
+    @contextmanager
+    def replace(self):
+        """Move the name to an empty server. The old master keeps running, and gets the name back after the block."""
+        master = self.find_master()
+        self._start_servers([_SPARE])
+        self._network.point_name("redis", [_SPARE])
+        yield master
+        self._network.point_name("redis", [master])
+        self._processes.kill(_SPARE)
+
     def _start_servers(self, hosts, *settings):
         for host in hosts:
-            (self._folder / host).mkdir()
+            (self._folder / host).mkdir(exist_ok=True)
             self._processes.start(host, redis_program(), "--dir", self._folder / host, *_SETTINGS, *settings)
         wait_for("Redis", lambda: all("PONG" in _ask(host, "PING") for host in hosts))
 
