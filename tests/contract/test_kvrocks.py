@@ -10,8 +10,8 @@ from mnemolog.domain.ports.audit import digest_members
 from mnemolog.domain.ports.storage import Span
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Drop, Put, Rank
-from mnemolog.projections.redis_store import files as files_module
 from mnemolog.projections.redis_store import address_watch, kvrocks
+from mnemolog.projections.redis_store import files as files_module
 from mnemolog.projections.redis_store import store as store_module
 from mnemolog.projections.redis_store.client import Link, connect
 from mnemolog.projections.redis_store.dump import RedisDump

@@ -8,4 +8,4 @@ from mnemolog.process import clock
 
 def pass_days(monkeypatch, days):
     read_clock = clock._clock.now
-    monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: read_clock() + days * DAY))
+    monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: read_clock() + round(days * DAY)))

@@ -105,6 +105,28 @@ def test_a_token_function_is_called_for_each_request() -> None:
     assert seen == ["Bearer first", "Bearer second", "Bearer third", None]
 
 
+def test_a_request_that_was_cut_off_is_repeated_with_a_renewed_token():
+    tokens = iter(["expired", "renewed"] * 2)
+    seen = []
+
+    def answer(request: WebRequest) -> None:
+        seen.append(request.headers["authorization"])
+        if seen[-1] == "Bearer expired":
+            request.close_connection = True
+        else:
+            request.reply(_NOTHING)
+
+    async def listed(url: str) -> None:
+        async with AsyncMemory(url, token=lambda: next(tokens)) as memory:
+            await memory.list()
+
+    with served(answer) as url:
+        with Memory(url, token=lambda: next(tokens)) as memory:
+            memory.list()
+        asyncio.run(listed(url))
+    assert seen == ["Bearer expired", "Bearer renewed"] * 2
+
+
 def test_each_event_loop_reuses_one_connection_and_closes_it_on_shutdown():
     sockets = set()
 

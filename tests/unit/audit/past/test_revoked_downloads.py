@@ -1,4 +1,4 @@
-"""A download stops once its credential is revoked or has expired, and pauses while it cannot be checked."""
+"""A download stops with its credential, outlasts an access token, and pauses while neither can be checked."""
 
 import asyncio
 import http.client
@@ -12,13 +12,14 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.times import DAY
+from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.gateway import long_responses
 from mnemolog.process.clock import now
 from mnemolog.server.operator import operator_context
 from mnemolog.service.access.logins import Logins
 from mnemolog.service.people.export import Export
 from tests.support.clocks import pass_days
+from tests.support.issuers import AUDIENCE, issuing
 from tests.support.served_folder import serve_with_services
 
 pytestmark = pytest.mark.unit
@@ -42,12 +43,13 @@ def server(tmp_path_factory):
             events = [{"type": "page", "body": {"text": "x" * EVENT_BYTES}}] * 10
             memory.session(f"run-{number}", user="ann").add_many(events)
         memory.add("Likes tea.", user="bob")
-    with serve_with_services(data, no_auth=False, console="on") as (url, services):
+    settings = {"no_auth": False, "console": "on", "token_seconds": 60, "oidc_audience": AUDIENCE}
+    with issuing() as issuer, serve_with_services(data, oidc_issuer=issuer.url, **settings) as (url, services):
 
         def operate(operation, **arguments):
             return asyncio.run(services.call(operator_context("local"), operation, arguments))
 
-        yield SimpleNamespace(url=url, operate=operate)
+        yield SimpleNamespace(url=url, operate=operate, issuer=issuer)
 
 
 @pytest.fixture
@@ -101,6 +103,51 @@ def test_an_expiry_cuts_off_a_download(server, token, monkeypatch):
     with begin_download(server, EXPORT, token.headers) as response:
         pass_days(monkeypatch, 2)
         assert_cut_off(response)
+
+
+def fetch_access_token(server, source):
+    """Return the headers for a token that lasts a minute, and the id of its client, if it has one."""
+    if source == "issuer":
+        seconds = now() // SECOND
+        roles = ["mnemolog.program", "mnemolog.auditor"]
+        token = server.issuer.token(tenant="local", roles=roles, nbf=seconds, exp=seconds + 60)
+        return {"authorization": f"Bearer {token}"}, None
+    client = server.operate("credentials.create_client", roles=["auditor"], admin=True)
+    form = {"grant_type": "client_credentials", "client_id": client.id, "client_secret": client.secret}
+    token = httpx.post(f"{server.url}/oauth/token", data=form, trust_env=False).json()["access_token"]
+    return {"authorization": f"Bearer {token}"}, client.id
+
+
+@pytest.mark.parametrize("source", ["client", "issuer"])
+@pytest.mark.parametrize(("path", "media_type"), [DOWNLOADS[0], DOWNLOADS[4]])
+def test_a_download_outlasts_many_access_tokens(server, monkeypatch, source, path, media_type):
+    headers, _ = fetch_access_token(server, source)
+    with begin_download(server, path, headers | {"accept": media_type}) as response:
+        pass_days(monkeypatch, 0.5 / 24)
+        assert response.read().count(b"x" * EVENT_BYTES) >= EVENTS
+    assert httpx.get(server.url + path, headers=headers, trust_env=False).status_code == 401
+
+
+def test_a_revocation_cuts_off_a_download_that_has_outlasted_its_access_token(server, monkeypatch):
+    headers, client = fetch_access_token(server, "client")
+    with begin_download(server, EXPORT, headers) as response:
+        pass_days(monkeypatch, 0.5 / 24)
+        server.operate("credentials.revoke", kind="clients", id=client)
+        assert_cut_off(response)
+
+
+def test_a_slow_reader_cannot_keep_an_issuers_token_alive_for_hours(server, monkeypatch):
+    with begin_download(server, EXPORT, fetch_access_token(server, "issuer")[0]) as response:
+        pass_days(monkeypatch, 2 / 24)
+        assert_cut_off(response)
+
+
+def test_a_feed_ends_with_its_access_token(server, monkeypatch):
+    headers, _ = fetch_access_token(server, "client")
+    with begin_download(server, "/audit/changes", headers | {"accept": "text/event-stream"}) as response:
+        pass_days(monkeypatch, 0.5 / 24)
+        server.operate("memories.add", text="Written after the expiry.", user="bob")
+        assert b"Written after" not in response.read()
 
 
 def test_signing_out_cuts_off_a_download_in_the_console(server, token):
