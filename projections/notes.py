@@ -12,12 +12,12 @@ from typing import NamedTuple
 from mnemolog.domain.chat.bookkeeping import HIDDEN_CONVERSATIONS, NOTE_MARKS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Store
-from mnemolog.domain.values import conditions
+from mnemolog.domain.values import condition_parser
 from mnemolog.projections.merging import Source, gather
 from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 
-IS_NO_NOTE = build_matches(conditions.parse(dict.fromkeys(NOTE_MARKS)))
+IS_NO_NOTE = build_matches(condition_parser.parse(dict.fromkeys(NOTE_MARKS)))
 """A filter that excludes notes from a page."""
 
 

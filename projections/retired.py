@@ -10,6 +10,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import compress
 
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import Filter, is_current
@@ -17,7 +18,8 @@ from mnemolog.domain.ports.storage import Match, Row, Store
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.projections.merging import Place, Source, gather
 from mnemolog.projections.owner_paging import FilteredRows, find_slots, match_fields, read_visible_rows, select_owned
-from mnemolog.projections.stores.matching import build_matches, fits
+from mnemolog.projections.scans import check_matches
+from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 
 _STEP_ROWS = 500
@@ -135,13 +137,8 @@ class SelectedMemories:
         """Return the selected rows that have expired but are not retired yet."""
         hidden = selection.hidden
         overdue_by_partition = await gather(map(self._read_overdue, {source.partition for source in selection.sources}))
-        matches = self._list_matches()
-        return [
-            row
-            for rows in overdue_by_partition
-            for row in rows
-            if "id" in row and fits(row, matches) and is_visible(row, hidden)
-        ]
+        rows = [row for rows in overdue_by_partition for row in rows if "id" in row and is_visible(row, hidden)]
+        return list(compress(rows, await check_matches(self._list_matches(), rows)))
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:
         """Return all of the tenant's expired rows in a partition that have not been retired yet."""

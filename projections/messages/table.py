@@ -220,8 +220,9 @@ class MessageTable:
         is_copy: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
         return is_copy
 
-    def find_failing(self, condition: Condition) -> Mask:
+    async def find_failing(self, condition: Condition) -> Mask:
         """Return a mask of the messages that definitely fail a condition. Omitted values must be checked in the row."""
+        await self._metadata.prepare(condition)
         fails: Mask = ~self._metadata.match_condition(condition)
         return fails & ~self.is_abridged if names_any_key(condition, self._omitted_keys) else fails
 

@@ -12,6 +12,7 @@ from typing import Any
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Match, Row
 from mnemolog.domain.values.conditions import AnyOf, Condition, parse_time
+from mnemolog.domain.values.paths import is_position
 
 _METADATA = "metadata"
 
@@ -64,7 +65,10 @@ def _list_required_texts(condition: Condition) -> Iterator[str]:
             continue
 
         # For the key "a.b", search for `b":`. Without the opening quote, this matches both {"a":{"b":1}} and {"a.b":1}.
-        yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
+        # A number may select an item instead of naming a key, and a bare operator may be the rest of the key.
+        last_step = test.key.rpartition(".")[2]
+        if not is_position(last_step):
+            yield canonical_json.text(last_step)[1:-1] + ('":' if test.spelling is None else "")
         single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
         if isinstance(single_value, str) and parse_time(single_value) is None:  # timestamps have many formats
             yield canonical_json.text(single_value)

@@ -7,7 +7,7 @@ Results are cached, so a repeated condition is evaluated only for new entries.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from itertools import accumulate
 from typing import Any
 
@@ -15,7 +15,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.conditions import AnyOf, Condition, value_at
+from mnemolog.domain.values.conditions import AnyOf, Comparison, Condition, Selection
+from mnemolog.projections.scans import evaluate
 
 Mask = NDArray[np.bool_]
 
@@ -30,10 +31,10 @@ class _Column:
     For example, entries with the values "a", "b", "a" have `values` ["a", "b"] and `places` [0, 1, 0].
     """
 
-    def __init__(self, key: str) -> None:
-        self._key = key
+    def __init__(self, test: Comparison) -> None:
+        self._select = test.select
         self._place_by_json: dict[str, int] = {}
-        self.values: list[object] = []
+        self.values: list[Selection] = []
         self.places = np.zeros(0, np.int32)
 
     def change(self, texts: Mapping[int, str | None], added_texts: Sequence[str | None]) -> None:
@@ -46,7 +47,7 @@ class _Column:
     def _find_place(self, text: str | None) -> int:
         """Return the index of an entry's value, adding it if new. Values are compared as JSON, because `True == 1`."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
-        value = value_at(metadata, self._key)
+        value = self._select(metadata)
         place = self._place_by_json.setdefault(canonical_json.text(value), len(self.values))
         if place == len(self.values):
             self.values.append(value)
@@ -58,7 +59,7 @@ class Metadata:
 
     def __init__(self, texts: Sequence[str | None]) -> None:
         self._texts = list(texts)
-        self._columns: OrderedDict[str, _Column] = OrderedDict()
+        self._columns: OrderedDict[Hashable, _Column] = OrderedDict()
         self._masks: OrderedDict[str, Mask] = OrderedDict()
         self.size = _measure_size(texts)
 
@@ -80,6 +81,16 @@ class Metadata:
         if texts:
             self._masks.clear()
 
+    async def prepare(self, condition: Condition | None) -> None:
+        """Evaluate a condition off the event loop, so that `match_condition` finds the result cached.
+
+        The caller must hold the lock that guards this object.
+        """
+        if condition is not None:
+            known = len(self._masks.get(repr(condition), ()))
+            size = _measure_size(self._texts[known:]) if known else self.size
+            await evaluate(condition, size + len(self._texts) - known, lambda: self.match_condition(condition))
+
     def match_condition(self, condition: Condition) -> Mask:
         """Return a mask of the entries that match a condition. The caller must not modify it."""
         cache_key = repr(condition)  # Use the repr as the key, to distinguish `True` from 1.
@@ -100,14 +111,15 @@ class Metadata:
             if isinstance(test, AnyOf):
                 mask &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
-                column = self._get_column(test.key)
+                column = self._get_column(test)
                 # Test each distinct value once, and then map the results back to the entries.
                 mask &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
         return mask
 
-    def _get_column(self, key: str) -> _Column:
+    def _get_column(self, test: Comparison) -> _Column:
+        key = test.selector
         if key not in self._columns:
-            self._columns[key] = _Column(key)
+            self._columns[key] = _Column(test)
             self._columns[key].change({}, self._texts)
             if len(self._columns) > _MAX_CACHE_ENTRIES:
                 self._columns.popitem(last=False)
@@ -136,7 +148,7 @@ def names_any_key(condition: Condition, top_keys: Collection[str]) -> bool:
     return any(
         any(names_any_key(option, top_keys) for option in test.options)
         if isinstance(test, AnyOf)
-        else test.key in top_keys or test.key.partition(".")[0] in top_keys
+        else any(key.partition(".")[0] == test.key.partition(".")[0] for key in top_keys)
         for test in condition.tests
     )
 

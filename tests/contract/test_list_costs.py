@@ -4,7 +4,7 @@ import pytest
 import redis
 
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.values import conditions
+from mnemolog.domain.values import condition_parser
 from mnemolog.service.paging import iterate_rows
 from tests.support.event_queries import open_services, read_all
 from tests.support.pipeline import Pipeline
@@ -50,7 +50,7 @@ async def test_partitions_do_not_multiply_the_bytes_that_redis_sends(server, sto
         return [row async for row in iterate_rows(services.ports.queries.memories, "acme", wanted)]
 
     async def filter_memories(user):
-        return await list_memories(user, conditions.parse({"topic": "tea"}))
+        return await list_memories(user, condition_parser.parse({"topic": "tea"}))
 
     async def count_bytes(read, users, expected):
         with redis.Redis.from_url(server.url) as client:

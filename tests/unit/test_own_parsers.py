@@ -19,7 +19,7 @@ from mnemolog.domain.events import cloud_event
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import read_grant
 from mnemolog.domain.text.text_files import json_of
-from mnemolog.domain.values import conditions
+from mnemolog.domain.values import condition_parser
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.gateway.sap.odata import parse_filter
 from mnemolog.producers import Invalid
@@ -70,7 +70,7 @@ def check_grant(raw, _):
 
 
 def condition(asked: object) -> object:
-    return conditions.parse(asked).holds({"a": {"b": 3}, "c": "x"}) if isinstance(asked, dict) else None
+    return condition_parser.parse(asked).holds({"a": {"b": 3}, "c": "x"}) if isinstance(asked, dict) else None
 
 
 PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exception], ...]]] = {

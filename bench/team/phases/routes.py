@@ -10,7 +10,7 @@ from bench.team.actions import look_up_ids, read_all_events
 from bench.team.data import AGENTS, HEAVY_USER, LONG_CONVERSATION, LONG_SESSION, QUERY, count_events
 from bench.team.deployment import Deployment
 from bench.team.steps import OWNER, SAP_OWNER, Action, Context, Request, Step, format_now
-from mnemolog.domain.values.conditions import MOST_CONDITIONS
+from mnemolog.domain.values.condition_parser import MOST_CONDITIONS
 
 _PAGE = {"limit": 1_000}
 _USER = {"user": HEAVY_USER}

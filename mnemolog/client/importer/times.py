@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.domain.values.time_input import check_time, explain_mistake
+from mnemolog.domain.values.time_input import check_local_time, explain_mistake
 
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
 _DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
@@ -71,7 +71,7 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
         if explain_mistake(text):  # Reject known mistakes here, because dateutil would misread them.
             raise ValueError(text)
         with suppress(ValueError):
-            return datetime.fromisoformat(check_time(text))
+            return datetime.fromisoformat(check_local_time(text))
     from dateutil.parser import parse
 
     text, day_first = _settle_order(_OFFSET.sub("", text), day_first=day_first)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 import operator
+import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import islice
 from typing import Any
@@ -20,6 +21,8 @@ _ORDERS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": 
 _OPERATORS = ("$eq", "$ne", "$in", *_ORDERS)
 _MAX_CONDITIONS, _MAX_OPTIONS, _MAX_TEXT = 10, 20, 100
 """Conditions are sent in a URL. Larger filters are evaluated only on the client."""
+_PLAIN_PATH = re.compile(r"\w[\w -]*(?:\.\w[\w -]*)*")
+"""Matches `address.city`. The server may refuse other names, such as `items[0]`, as the syntax of another language."""
 
 
 def matches_filter(found: Any, wanted: Any) -> bool:
@@ -93,6 +96,9 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
     """
     options = operand if isinstance(operand, list) else [operand]
     if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
+        return
+    # Where LangGraph finds nothing because a path meets a list, the server would find the list's values.
+    if not _PLAIN_PATH.fullmatch(name) or ("." in name and None in options):
         return
 
     path = f"value.{name}"

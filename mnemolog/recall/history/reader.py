@@ -18,7 +18,7 @@ from mnemolog.projections.left_steps import find_left_steps
 from mnemolog.projections.merging import gather
 from mnemolog.projections.messages.table import MessageTable
 from mnemolog.projections.pending import read_pending
-from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.scans import check_metadata
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import read_visible
 from mnemolog.projections.words.long_texts import process_rows
@@ -53,9 +53,7 @@ class HitReader:
 
     async def adopt(self, rows: Mapping[int, MessageRow]) -> None:
         """Use rows that the caller has already read, keyed by position."""
-        self._rows |= await process_rows(
-            rows.values(), lambda: {place: _prepare_hit(cast("Row", row), self._where) for place, row in rows.items()}
-        )
+        self._rows.update(zip(rows, await self._prepare_hits(list(rows.values())), strict=True))
 
     async def read(self, places: Sequence[int]) -> Rows:
         """Read messages by position. Hidden messages map to None, as do any others found to be withdrawn."""
@@ -77,11 +75,16 @@ class HitReader:
 
         # If these rows belong to a large undo, report all of its messages as hidden without reading them.
         shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)
-        prepared = await process_rows(filter(None, rows), lambda: [_prepare_hit(row, self._where) for row in rows])
+        prepared = await self._prepare_hits(rows)
         for place, row, hit in zip(places, rows, prepared, strict=True):
             is_hidden = row and needs_reply(row) and not is_continued(table, place)
             shown[place] = None if is_hidden else hit
         return shown
+
+    async def _prepare_hits(self, rows: Sequence[Row | None]) -> list[MessageRow | None]:
+        checks = await check_metadata(self._where, rows)
+        matching = [row if is_match else None for row, is_match in zip(rows, checks, strict=True)]
+        return await process_rows(filter(None, matching), lambda: list(map(_prepare_hit, matching)))
 
     async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
         index = self._index
@@ -93,7 +96,7 @@ class HitReader:
         return [None if row and row["id"] in hidden_ids else row for row in rows]
 
 
-def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
-    if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
+def _prepare_hit(row: Row | None) -> MessageRow | None:
+    if row is None or row.get("withdrawn"):
         return None
     return cast("MessageRow", {**row, "content": extract_speech(row)})

@@ -22,12 +22,12 @@ class Visibility(NamedTuple):
     """Messages that may be included even if they don't match. Copies of the query are excluded."""
 
 
-def find_visible(table: MessageTable, question: MessageQuestion, withdrawn: list[int]) -> Visibility:
+async def find_visible(table: MessageTable, question: MessageQuestion, withdrawn: list[int]) -> Visibility:
     """Return the masks for a question. `withdrawn` contains the positions cached by `Withdrawals`."""
     showable = table.select(question)
     showable[withdrawn] = False
     if question.where is not None:
-        showable &= ~table.find_failing(question.where)
+        showable &= ~await table.find_failing(question.where)
 
     new = showable.copy()
     if question.known_ids:

@@ -86,7 +86,9 @@ def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> S
     has_heading = Condition((Comparison("section", "$icontains", (heading,)),))
     is_further_part = Condition((Comparison("section", "$in", named_sections),))
     callers_tests = question.where.tests if question.where else ()
-    where = Condition((*callers_tests, AnyOf((has_heading, is_further_part))))
+    where = Condition(
+        (*callers_tests, AnyOf((has_heading, is_further_part))), question.where.tenant if question.where else None
+    )
     return replace(question, where=where, must_match=False)
 
 

@@ -24,7 +24,7 @@ from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
-from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.scans import check_metadata
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import read_visible
@@ -182,15 +182,16 @@ class HybridSearch:
     ) -> list[RankedMemory]:
         row_keys = [keys.memory(scope.tenant, candidate.name.id) for candidate in candidates]
         rows = await read_visible(self._store, partition, scope.tenant, row_keys)
+        matching = await check_metadata(question.where, rows)
 
         return [
             RankedMemory(cast("MemoryRow", row), candidate.score, candidate.similarity)
-            for candidate, row in zip(candidates, rows, strict=True)
+            for candidate, row, is_match in zip(candidates, rows, matching, strict=True)
             if row is not None
             and row.get("text_version") == candidate.name.version
             and (row["agent"], row["invoker"]) == (scope.agent, scope.invoker)
             and is_current(row, self._clock())
-            and (question.where is None or question.where.holds(read_metadata(row)))
+            and is_match
             and _is_in_periods(cast("MemoryRow", row), question.periods)
             and (
                 candidate.score >= WEIGHTS.memory_outside_period

@@ -24,9 +24,9 @@ from mnemolog.recall.language.wording import is_small_talk, is_steering
 from mnemolog.recall.planning.asks_overview import asks_for_overview
 from mnemolog.recall.planning.thread import PAUSE_MICROSECONDS, Turn, find_thread
 from mnemolog.recall.weights import WEIGHTS
-from mnemolog.service.memories.use_cases import parse_where
 from mnemolog.service.recall.models import ContextRequest
 from mnemolog.service.recall_times import resolve_range
+from mnemolog.service.where import parse_where
 
 _LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
 """Fetch one candidate of each kind for every `_LINE_TOKENS` tokens of the budget, within these limits."""
@@ -37,9 +37,9 @@ EARLIER_MESSAGES = 50
 """How many recent messages to read when looking for the earlier turns of the current thread."""
 
 
-def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
+def make_question(tenant: str, request: ContextRequest, now: datetime) -> MessageQuestion:
     """Build the search for a context request's own turn. Raises ServiceError for an invalid range or filter."""
-    since, until = resolve_range(request.since, request.until, now.tzinfo, request.timezone)
+    since, until = resolve_range(request.since, request.until, now.tzinfo)
     return MessageQuestion(
         keep_ends(strip_machinery(request.query), MAX_QUERY_CHARACTERS),
         limit=min(max(request.budget // _LINE_TOKENS, _MIN_CANDIDATES), _MAX_CANDIDATES),
@@ -49,7 +49,7 @@ def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
         ongoing=request.conversation,
         skip_last=request.skip_last,
         now=now,
-        where=parse_where(request.where),
+        where=parse_where(tenant, request.where),
         for_prompt=True,
         threshold=request.threshold,
         sparing=request.sparing,

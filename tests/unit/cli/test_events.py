@@ -2,6 +2,7 @@
 
 import json
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -106,3 +107,13 @@ def test_times_in_a_condition_are_local(shell, monkeypatch):
             assert "ISO 8601" in shell("--where", '{"created": {"$gte": "05/16/2030"}}', code=1).err
     finally:
         time.tzset()
+
+
+@pytest.mark.parametrize("levels", [20, 400, 5_000])
+def test_a_condition_that_is_too_deep_is_refused_in_one_line(folder, capsys, levels):
+    where = '{"$or": [' * levels + '{"type": "call"}' + "]}" * levels
+    with suppress(SystemExit):
+        assert main(["events", "--where", where, "--data", str(folder)])
+    lines = [line for line in capsys.readouterr().err.splitlines() if not line.startswith(("usage:", " "))]
+    assert len(lines) == 1
+    assert "levels deep" in lines[0]

@@ -295,9 +295,9 @@ def test_three_typical_lookups_stay_below_the_source_limit(memory, chat, source)
     assert len(turn.finish("All of them.").given) < 100
 
 
-def test_a_time_without_an_offset_is_in_the_named_timezone_and_otherwise_in_utc(memory, chat, source):
+def test_a_time_without_an_offset_is_in_the_named_timezone_and_a_models_time_is_never_refused(memory, chat, source):
     morning = {"since": "2026-03-11T07:00", "until": "2026-03-11T09:00"}
     turn = chat.begin_turn("How do I get in?", budget=0, timezone="Asia/Seoul")
     assert SECRET in look_up(turn, {"query": "gate code", **morning})
     assert SECRET in memory.context("gate code", timezone="Asia/Seoul", **morning).text
-    assert not memory.context("gate code", **morning).items
+    assert "Nothing was searched" not in look_up(chat.begin_turn("And now?"), {"query": "gate code", **morning})

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.conditions import parse
+from mnemolog.domain.values.condition_parser import parse
 from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.words.metadata import Metadata
 

@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.undo import mark_abandonment, name_reversal
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.search import MessageQuestion, SearchQuestion
 from mnemolog.domain.ports.storage import Point
-from mnemolog.domain.values.conditions import parse
+from mnemolog.domain.values.condition_parser import parse
 from mnemolog.domain.values.times import DAY, from_datetime
 from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.views import keys

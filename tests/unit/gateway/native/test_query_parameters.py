@@ -6,7 +6,7 @@ import re
 import pytest
 
 from mnemolog.api import ROUTES
-from mnemolog.domain.values.conditions import OPERATORS
+from mnemolog.domain.values.condition_parser import OPERATORS
 from mnemolog.gateway.model_schemas import describe_request
 from mnemolog.service.services import Services, find_signature
 from tests.support.gateway_fakes import Server
@@ -92,6 +92,8 @@ def test_a_date_covers_its_whole_day_in_the_zone(forward):
     start, end = "2026-02-28T15:00:00+00:00", "2026-03-01T14:59:59.999999+00:00"
     period = forward("events.page", {"since": "2026-03-01", "until": "2026-03-01"}, TOKYO)
     assert period == {"since": start, "until": end}
+    where = forward("events.page", {"where": '{"created": "2026-03-01"}'}, TOKYO)["where"]
+    assert where == {"created": f"{start}/{end}"}
     assert forward("audit.state", {"as_of": "2026-03-01"}, TOKYO) == {"as_of": end}
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Checkpoint, Scope
-from mnemolog.domain.values.conditions import parse
+from mnemolog.domain.values.condition_parser import parse
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.views import keys

@@ -1,0 +1,80 @@
+"""Evaluate callers' conditions so that one tenant's scans do not delay another tenant's requests.
+
+1. A tenant's scans take turns, one piece of work at a time. However many it starts, they load the process like one.
+2. A costly piece runs in a thread of its own. It neither blocks the event loop nor occupies the shared thread pool,
+   which exports and searches need.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+from mnemolog.domain.ports.storage import Match, Row
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.projections.stores.matching import fits, read_metadata
+
+_INLINE_COST = 1 << 15
+"""Up to this many bytes times comparisons take a few milliseconds at most, so starting a thread is not worth it."""
+_T = TypeVar("_T")
+_turns: WeakValueDictionary[tuple[asyncio.AbstractEventLoop, str], asyncio.Lock] = WeakValueDictionary()
+
+
+def take_turn(where: Condition | None) -> AbstractAsyncContextManager[Any]:
+    """Wait for the turn of the tenant that sent a condition. Turns cannot be nested."""
+    if where is None or where.tenant is None:
+        return nullcontext()
+    return _turns.setdefault((asyncio.get_running_loop(), where.tenant), asyncio.Lock())
+
+
+async def evaluate(where: Condition | None, size: int, work: Callable[[], _T]) -> _T:
+    """Run `work`, which applies a condition to `size` bytes of JSON."""
+    if _is_cheap(where, size):
+        return work()
+    async with take_turn(where):
+        return await evaluate_in_turn(where, size, work)
+
+
+async def evaluate_in_turn(where: Condition | None, size: int, work: Callable[[], _T]) -> _T:
+    """Run `work` like `evaluate`, for a caller that already has its turn."""
+    if _is_cheap(where, size):
+        return work()
+    thread = ThreadPoolExecutor(1, "mnemolog-scan")
+    running = asyncio.get_running_loop().run_in_executor(thread, work)
+    thread.shutdown(wait=False)
+    try:
+        return await asyncio.shield(running)
+    except asyncio.CancelledError:
+        await asyncio.wait([running])  # A thread cannot be stopped, so keep the turn and any locks until it ends.
+        raise
+
+
+async def check_metadata(where: Condition | None, rows: Sequence[Mapping[str, Any] | None]) -> list[bool]:
+    """Return for each memory or message whether it exists and meets a condition."""
+
+    def check() -> list[bool]:
+        return [row is not None and (where is None or where.holds(read_metadata(row))) for row in rows]
+
+    return await evaluate(where, _measure_metadata(filter(None, rows)), check)
+
+
+async def check_matches(matches: Sequence[Match], rows: Sequence[Row]) -> list[bool]:
+    """Return for each row whether it meets a store's filters."""
+    return await evaluate(find_where(matches), _measure_metadata(rows), lambda: [fits(row, matches) for row in rows])
+
+
+def find_where(matches: Iterable[Match]) -> Condition | None:
+    """Return the caller's condition among a store's filters, if there is one."""
+    return next((match.condition for match in matches if match.condition and match.condition.tenant is not None), None)
+
+
+def _is_cheap(where: Condition | None, size: int) -> bool:
+    return where is None or size * where.size <= _INLINE_COST
+
+
+def _measure_metadata(rows: Iterable[Mapping[str, Any]]) -> int:
+    return sum(len(row.get("metadata") or "{}") for row in rows)
