@@ -39,7 +39,7 @@ async def openai_agents(server: str, token: str) -> None:
 
 async def langgraph(server: str, token: str) -> None:
     """Use a store: builder.compile(store=…)."""
-    store = MnemologStore(server, token=token, agent=AGENT)
+    store = MnemologStore(server, user_from=("{user}",), token=token, agent=AGENT)
     await store.aput((USER,), "home", {"text": "Ann lives in Oslo."})
     await store.close()
 

@@ -20,7 +20,7 @@ def look_up_ids() -> Action:
         context.memory = get_first("/memories", **OWNER, order="newest", limit=1)["id"]
         context.message = get_first(f"/conversations/{LONG_CONVERSATION}/messages", **OWNER, last=1)["id"]
         context.session = get_first("/events", user=HEAVY_USER, session=LONG_SESSION, limit=1)["session_id"]
-        context.space = deployment.call("GET", f"/people/{HEAVY_USER}")["spaces"][0]["id"]
+        context.space = deployment.call("GET", f"/people/{HEAVY_USER}", user=HEAVY_USER)["spaces"][0]["id"]
 
     return Action(run)
 

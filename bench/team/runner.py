@@ -106,7 +106,9 @@ class Runner:
     def _send(self, step: Request, row: Row) -> None:
         method, path = step.route.split()
         http = self._deployment.http
-        request = http.build_request(method, path.format_map(step.ids), params=step.query, json=step.body)
+        headers = {"mnemolog-name": step.ids["user"]} if "{user}" in path else {}
+        url = path.format_map(step.ids)
+        request = http.build_request(method, url, params=step.query, json=step.body, headers=headers)
         request.headers.update(step.headers)
         if not request.headers["Authorization"]:
             del request.headers["Authorization"]

@@ -9,9 +9,9 @@ from mnemolog.cli.terminal.options import add_common_options, add_epilog, add_ru
 from mnemolog.settings.settings import Settings
 
 _EPILOG = """\
-If the data folder has no tokens, the server prints a new `program` token and a
-console link. Set `MNEMOLOG_FIRST_TOKEN=false` to disable this. Only one server
-can run per folder.
+On a terminal, the server prints a console link, and a new `program` token if the
+data folder has none. Set `MNEMOLOG_FIRST_TOKEN=false` if the terminal is logged.
+Only one server can run per folder.
 
 On SIGTERM, in-flight requests have three seconds to finish before they fail
 with a retryable 504. Chat proxy responses have 30 seconds. Killing the server

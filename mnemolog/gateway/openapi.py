@@ -28,13 +28,15 @@ percent-encoded. With another tenant's credential, the request is rejected as in
 The response names the credential's tenant in the same header.
 
 A proxy may rewrite a name in a path, for example by merging its slashes. To make such a request fail, repeat the \
-percent-encoded name in the header `{NAME_HEADER.title()}`.
+percent-encoded name in the header `{NAME_HEADER.title()}`. The routes under `/people/{{user}}` require either \
+this header or the same name in `?user=`.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}
 _PATH_PARAMETER = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until the write at this log position is visible", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a retry of this write safe for 24 hours", _TEXT, "header")
+_NAME = Parameter("Mnemolog-Name", "the user's name again, percent-encoded", _TEXT, "header", required=True)
 _WRITE_RESPONSE_HEADERS = {
     "Mnemolog-Command": {"description": "the id of the command", "schema": _TEXT},
     "Mnemolog-Position": {
@@ -95,6 +97,8 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
     declared_parameters = [*operation.parameters]
     declared_parameters += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
     path_names = _PATH_PARAMETER.findall(operation.path)
+    if "user" in path_names:
+        declared_parameters.append(_NAME)
     parameters = [{"name": name, "in": "path", "required": True, "schema": _TEXT} for name in path_names]
     parameters += [
         {"name": parameter.name, "in": parameter.place, "description": parameter.about, "schema": parameter.schema}

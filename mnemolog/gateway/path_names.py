@@ -4,14 +4,15 @@ A name may contain any character, which causes two problems:
 
 1. Routes are matched after decoding, so `/people/ops%2Fhold` looks like the hold of the user `ops`.
 2. Proxies may decode the path, merge its slashes and resolve its dots. Clients therefore repeat the name in the
-   `Mnemolog-Name` header, and a request fails if the two differ.
+   `Mnemolog-Name` header, and a request fails if the two differ. A user's name must be repeated, either there or in
+   `?user=`, because the wrong user's data could otherwise be exported or erased.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote, urlencode
 
 from starlette.convertors import Convertor, register_url_convertor
 from starlette.datastructures import Headers
@@ -20,9 +21,18 @@ from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Scope
 
 from mnemolog.api import NAME_HEADER
+from mnemolog.gateway import parsing
 from mnemolog.service.errors import invalid
 
 _PLACEHOLDER = re.compile("{(name|user)}")
+_REWRITTEN = (
+    "differs from the name in the path, so nothing was done. A proxy has probably rewritten the path;"
+    " make it forward paths unchanged, as in docs/operate/server.md"
+)
+_UNCONFIRMED = (
+    "is required, because a proxy could change the name in the path. Repeat the percent-encoded name, either in the"
+    " header `Mnemolog-Name: NAME` or in the query as `?user=NAME`"
+)
 
 
 class _Name(Convertor[str]):
@@ -56,20 +66,36 @@ class _RouteBelowUser(Route):
 
         raw_segment = (scope.get("raw_path") or b"").partition(b"?")[0].rpartition(b"/")[2]
         whole_name = f"{child_scope['path_params']['user']}/{self.path.rpartition('/')[2]}"
-        if b"%2f" in raw_segment.lower() or _read_name(Headers(scope=scope)) == whole_name:
+        if b"%2f" in raw_segment.lower() or whole_name in _list_repeated_users(scope):
             return Match.NONE, {}
         return match, child_scope
 
 
 def confirm_name(request: Request) -> None:
-    """Raise ServiceError if the request has a `Mnemolog-Name`, but its path contains another name or none."""
-    name = _read_name(request.headers)
-    if name is not None and name != request.path_params.get("user", request.path_params.get("name")):
-        detail = (
-            "differs from the name in the path, so nothing was done. A proxy has probably rewritten the path;"
-            " make it forward paths unchanged, as in docs/operate/server.md"
-        )
-        raise invalid(detail, "header", "Mnemolog-Name")
+    """Raise ServiceError unless the name in the path matches its repetition, which a user's name must have.
+
+    This removes a confirming `user` from the query, so that routes do not take it for an argument.
+    """
+    user = request.path_params.get("user")
+    header = _read_name(request.headers)
+    if header is not None and header != request.path_params.get("user", request.path_params.get("name")):
+        raise invalid(_REWRITTEN, "header", "Mnemolog-Name")
+    if user is None:
+        return
+
+    query = parsing.query(request)
+    repeated = query.pop("user", [])
+    if any(name != user for name in repeated):
+        raise invalid(_REWRITTEN, "query", "user")
+    if repeated:
+        request.scope["query_string"] = urlencode(query, doseq=True).encode()
+    elif header is None:
+        raise invalid(_UNCONFIRMED, "header", "Mnemolog-Name", kind="missing")
+
+
+def _list_repeated_users(scope: Scope) -> list[str | None]:
+    in_query = parse_qs(scope["query_string"].decode(errors="replace")).get("user", [])
+    return [_read_name(Headers(scope=scope)), *in_query]
 
 
 def _read_name(headers: Headers) -> str | None:

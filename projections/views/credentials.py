@@ -13,6 +13,7 @@ from mnemolog.domain.aggregates.access import (
     TokenRevoked,
 )
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.schema import nonempty
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
 from mnemolog.projections.views import keys
 
@@ -28,7 +29,8 @@ def view(fact: Fact) -> Sequence[Op]:
 
         case TokenCreated() as created:
             key = keys.token(tenant, created.token)
-            row = created.model_dump(exclude={"token", "token_sha256"}) | {
+            row = created.model_dump(exclude={"token", "token_sha256", "agent"}) | {
+                **nonempty(agent=created.agent),
                 "id": created.token,
                 "source": fact.source.packed,
             }

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import re
-import subprocess
 import sys
 from datetime import UTC, datetime
 
@@ -15,6 +14,7 @@ from mnemolog.integrations.openai_agents import MnemologSession
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- pytest collects them here
 from tests.support.models import serving
+from tests.support.on_terminal import start_on_terminal
 from tests.support.waiting import until
 
 # ruff: noqa: F811 -- arguments name the imported fixtures
@@ -77,17 +77,14 @@ def learn_move(memory, user):
 def test_the_link_printed_at_first_start_gives_full_access(tab, tmp_path):
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "serve", "--data", tmp_path / "data", "--port", "0"]
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as server:
-        try:
-            url, token = next(re.findall(r"=(\S+)", line) for line in server.stdout if "MNEMOLOG_TOKEN" in line)
-            with Memory(url, token=token) as memory:
-                memory.add("Likes tea.", user="newcomer")
-            tab.go(next(line.strip() for line in server.stdout if "#once=" in line))
-            tab.click("newcomer", "[role=row]")
-            tab.see("first-token")
-            assert re.match(r"\d\d:\d\d", tab.until("document.querySelector('.track .day')?.innerText"))
-        finally:
-            server.kill()
+    with start_on_terminal(command, env=environment) as lines:
+        url, token = next(re.findall(r"=(\S+)", line) for line in lines if "MNEMOLOG_TOKEN" in line)
+        with Memory(url, token=token) as memory:
+            memory.add("Likes tea.", user="newcomer")
+        tab.go(next(line.strip() for line in lines if "#once=" in line))
+        tab.click("newcomer", "[role=row]")
+        tab.see("first-token")
+        assert re.match(r"\d\d:\d\d", tab.until("document.querySelector('.track .day')?.innerText"))
 
 
 def test_user_can_add_edit_retire_and_restore_a_memory(tab, house, memory):

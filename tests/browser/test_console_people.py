@@ -15,6 +15,7 @@ import pytest
 
 from tests.support.browser.chromium import Chromium, Tab
 from tests.support.browser.house import House, wrote
+from tests.support.path_names import repeat_name
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -112,7 +113,7 @@ def test_erasure_reports_that_it_is_blocked_by_a_hold_on_another_user(tab: Tab, 
     agent = office.agent("planner")
     wrote(agent, "POST", "/memories", user="gus", agent="planner", text="Gus likes tea.")
     sign = {"authorization": f"Bearer {office.token('program', 'admin')}"}
-    person = httpx.Client(base_url=office.server.url, headers=sign, trust_env=False)
+    person = httpx.Client(auth=repeat_name, base_url=office.server.url, headers=sign, trust_env=False)
     space = wrote(agent, "POST", "/api/v2/memory/new/", description="desk")["memorySpaceId"]
     session = wrote(agent, "POST", f"/api/v2/memory/{space}/sessions/", participants=["bob"])["id"]
     said = {"body": {"content": "Gus was here"}, "emitter": {"type": "expert", "id": "gus"}, "type": "message"}

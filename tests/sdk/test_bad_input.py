@@ -100,7 +100,7 @@ ELSEWHERE = {"/keys/{key}/grant", "/mcp", "/openai/v1/chat/completions"}
 @pytest.fixture(scope="module")
 def target(server: Server) -> Iterator[Target]:
     """Return a shared tenant for bad input. Rejected requests must not change it."""
-    with _Both(server.url, token_of(server, server.client("victim", *ALL)), server.token("victim")) as http:
+    with _Both(server.url, token_of(server, server.client("victim", *ALL)), server.token("victim", "ada")) as http:
         space = http.post("/api/v2/memory/new/", {"description": "x"}).json()["memorySpaceId"]
         sessions = f"/api/v2/memory/{space}/sessions/"
         session = http.post(sessions, {"participants": ["ada"]}).json()["id"]
@@ -139,7 +139,7 @@ def test_every_openapi_example_is_accepted(learning_server: Server, language_mod
     """Other tests corrupt these examples, so each must first succeed unmodified."""
     server = learning_server
     language_model.reset()
-    with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
+    with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant, "ada")) as http:
         document = http.get("/openapi.json").json()["paths"]
         ids = {"sequence": "0", "name": "order-17", "user": "ada"}
         greeting = {"user": "ann", "messages": [{"role": "user", "text": "Hello"}]}

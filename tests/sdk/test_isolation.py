@@ -50,10 +50,10 @@ def _create_data(owner: Party) -> dict[str, str]:
     space = owner.v2.post("/api/v2/memory/new/", {"deduplicationKey": "key", "description": "oak"}).json()
     sessions = f"/api/v2/memory/{space['memorySpaceId']}/sessions/"
     session = owner.v2.post(
-        sessions, {"participants": ["ann"], "deduplicationKey": "key", "metadata": {"secret": "oak"}}
+        sessions, {"participants": [space["userId"]], "deduplicationKey": "key", "metadata": {"secret": "oak"}}
     ).json()
     events = f"{sessions}{session['id']}/events/"
-    owner.v2.post(events, {"body": {"content": "the oak"}, "emitter": {"type": "user", "id": "ann"}})
+    owner.v2.post(events, {"body": {"content": "the oak"}, "emitter": {"type": "user", "id": space["userId"]}})
     memory = owner.v1.post("/v1/memories", MEMORY).json()
     message = owner.v1.post("/v1/messages", MESSAGE).json()
     owner.v1.post("/events", {"user": "i", "session": "g", "type": "found", "body": {"where": "the oak"}})
@@ -361,5 +361,5 @@ def test_guarantee_8_a_session_is_not_found_through_a_foreign_space(parties: tup
             assert party.v2.get(where).status_code == 404
             assert party.v2.get(f"{where}events/").status_code == 404
             assert party.v2.patch(where, {"description": "x"}).status_code == 404
-            event = {"body": {"content": "x"}, "emitter": {"type": "user", "id": "ann"}}
+            event = {"body": {"content": "x"}, "emitter": {"type": "agent"}}
             assert party.v2.post(f"{where}events/", event).status_code == 404

@@ -15,6 +15,7 @@ from mnemolog.client import AsyncMemory, Conflict, Memory, NotAllowed, NotFound
 from mnemolog.client.person_import import Imported
 from mnemolog.domain.copies import export_parts
 from tests.support.lives import AGENTS, CHATS, Life, assert_same, group_by_agent
+from tests.support.path_names import repeat_name
 from tests.support.sdk.wire import Http, bearer
 
 pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of sequential requests
@@ -37,7 +38,9 @@ def open_place(learning_server, language_model):
             tenant = tenant or uuid.uuid4().hex
             options = options or ("--role", "program", "--role", "admin")
             token = learning_server.operate("tokens", "create", "--tenant", tenant, *options)["token"]
-            http = httpx.Client(base_url=learning_server.url, headers={"authorization": f"Bearer {token}"}, timeout=60)
+            http = httpx.Client(
+                auth=repeat_name, base_url=learning_server.url, headers={"authorization": f"Bearer {token}"}, timeout=60
+            )
             memory = Memory(learning_server.url, token=token)
             return Place(tenant, token, stack.enter_context(memory), stack.enter_context(http))
 

@@ -21,7 +21,7 @@ def test_the_documented_sap_program_finds_and_deletes_its_memory(server, tenant)
 @pytest.mark.filterwarnings("ignore:Using an empty collection for 'allowed_methods':FutureWarning")
 def test_the_documented_datarobot_program_corrects_its_event(server, tenant, request):
     request.addfinalizer(disconnect)
-    names = run_program(fill_in(DATAROBOT, {URL: server.url, "the token": server.token(tenant)}))
+    names = run_program(fill_in(DATAROBOT, {URL: server.url, "the token": server.token(tenant, None)}))
     assert [event.body for event in names["session"].events()] == [{"content": "Where is my parcel?"}]
 
     for program, action in zip(STRATEGIES, ["soft_delete", "extract_memories"], strict=True):

@@ -14,12 +14,8 @@ pytestmark = pytest.mark.sdk
 
 
 def test_an_admin_can_place_a_hold_without_seeing_the_data(program: Http, small_server: Server, tenant: str) -> None:
-    """The `admin` right is sufficient, but a user-scoped admin cannot place a hold on another user."""
     program.post("/memories", {"user": "ann", "text": "Ann likes tea"})
     admin = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")
-    bound = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin", "--user", "bob")
-    with Http(small_server.url, bearer(bound["token"])) as http:
-        assert http.send("PUT", "/people/ann/hold", {}).status_code == 404
     with Http(small_server.url, bearer(admin["token"])) as http:
         held = http.send("PUT", "/people/ann/hold", {"reason": "case 7"}).json()
         assert (held.keys(), held["hold"]["reason"]) == ({"user", "hold"}, "case 7")

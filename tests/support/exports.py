@@ -13,4 +13,4 @@ async def read_export(store, user, partitions=1):
     except ServiceError as error:
         assert error.reason == "not-found"  # noqa: PT017 -- this is a helper, not a test
         return {}
-    return (await streamed.parse()).model_dump(exclude={"similar"})
+    return (await streamed.parse()).model_dump()

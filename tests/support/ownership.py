@@ -63,7 +63,7 @@ class World:
             self.user = expect(self.program("GET", f"/api/v2/memory/{self.desk[0]}/"))["userId"]
         self.own = {"user": self.user}
         roles = ["admin"] if caller == "held admin" else []
-        self.send = self._narrow(self.user) if caller in {"view", "namesake"} else connect(self.user, *roles)
+        self.send = self._narrow(self.user) if caller in {"view", "namesake"} else connect(self.user)
         self.rights = {"program"} if caller in {"view", "namesake"} else {"person", *roles}
         self.sessions_for_bob = []
         self.breaches = []

@@ -65,7 +65,8 @@ async def answer_message(call: Call) -> Response:
     user = parsing.get_only_value(query, "user")
     if user is None and call.principal.user is None:
         user = call.principal.opens_as or None  # without authentication
-    owner = parse_request(_Owner, {"user": user, "agent": parsing.get_only_value(query, "agent") or DEFAULT_AGENT})
+    agent = parsing.get_only_value(query, "agent") or call.principal.agent or DEFAULT_AGENT
+    owner = parse_request(_Owner, {"user": user, "agent": agent})
     user = call.principal.require_user(owner.user)
 
     retire = parsing.get_only_value(query, "retire")

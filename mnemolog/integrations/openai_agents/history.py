@@ -167,8 +167,7 @@ def demote_instruction(stored: StoredItem) -> StoredItem:
     """Change an untrusted system item to the user role.
 
     A user's credential can put a system item in any message's metadata, so we only trust non-empty system messages that
-    no user wrote. A session running with that same credential can't see the `BY_PERSON` marker, so it keeps its own
-    instructions.
+    no user wrote.
     """
     message, item = stored
     if item.get("role") not in ("system", "developer"):

@@ -119,7 +119,8 @@ class ErasureRecorder:
         if pending is None:
             return None
         extent, backlog = pending
-        erasure_id, _ = await self.begin(Context(ctx.principal), NOBODY, extent, records=None, backlog=backlog)
+        unlimited = Context(ctx.principal).lift_limit()  # The guard has admitted the deletion that this completes.
+        erasure_id, _ = await self.begin(unlimited, NOBODY, extent, records=None, backlog=backlog)
         return erasure_id
 
 

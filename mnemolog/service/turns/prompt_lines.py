@@ -18,13 +18,10 @@ from mnemolog.service.turns.prompt import GAP, Line
 from mnemolog.service.turns.window import PAUSE, Choice, Entry, format_name, get_timestamp
 
 
-def list_lines(
-    choice: Choice, now: datetime | None, speaker: str | None = None, *, is_for_person: bool = False
-) -> tuple[list[Line], str]:
+def list_lines(choice: Choice, now: datetime | None, speaker: str | None = None) -> tuple[list[Line], str]:
     """Return the prompt's lines, and a label for the new question from `speaker`.
 
-    If `now` is given, dates in its time zone are added after pauses. A system message that a user wrote only counts as
-    an instruction if `is_for_person` is true, meaning that the prompt is for that user's own credential.
+    If `now` is given, dates in its time zone are added after pauses.
     """
     entries = [*choice.opening, *choice.end]
     questions = [entry for entry in entries if entry.is_question]
@@ -40,13 +37,13 @@ def list_lines(
             lines.append(Line("user", GAP, entry.turn))
         if label := label_of.get(entry):
             lines.append(Line("user", label, entry.turn))
-        lines.append(_make_line(entry, is_for_person=is_for_person))
+        lines.append(_make_line(entry))
     return lines, labels[-1]
 
 
-def _make_line(entry: Entry, *, is_for_person: bool) -> Line:
+def _make_line(entry: Entry) -> Line:
     """Return an entry as a prompt line. Steps and untrusted system messages get the role "user"."""
-    if entry.row["role"] == "SYSTEM" and not is_for_person and read_metadata(entry.row, BY_PERSON):
+    if entry.row["role"] == "SYSTEM" and read_metadata(entry.row, BY_PERSON):
         return Line("user", defuse_blocks(entry.text), entry.turn)
     return Line("user" if entry.steps else entry.row["role"].lower(), entry.text, entry.turn)
 

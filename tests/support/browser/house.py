@@ -23,6 +23,7 @@ from mnemolog.cli.main import main
 from mnemolog.process import server_process
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.server.console_links import Links
+from tests.support.path_names import repeat_name
 
 TENANT = "acme"
 _DAY = 86_400
@@ -122,7 +123,7 @@ class House:
         form = {"grant_type": "client_credentials", "client_id": name, "client_secret": self._secrets[name]}
         given = httpx.post(f"{self.server.url}/oauth/token", data=form, trust_env=False).raise_for_status().json()
         headers = {"authorization": f"Bearer {given['access_token']}"}
-        return httpx.Client(base_url=self.server.url, headers=headers, trust_env=False, timeout=60)
+        return httpx.Client(auth=repeat_name, base_url=self.server.url, headers=headers, trust_env=False, timeout=60)
 
 
 def wrote(agent: httpx.Client, method: str, path: str, /, **said: Any) -> Any:

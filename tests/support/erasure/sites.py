@@ -21,6 +21,7 @@ from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.operator import envelope_of
 from tests.support.erasure import judge
 from tests.support.killing.processes import Deployment, Node
+from tests.support.path_names import repeat_name
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
@@ -137,6 +138,7 @@ class ServerSite(FolderSite):
         return self
 
     def request(self, method, path, **options):
+        options["auth"] = repeat_name
         return httpx.request(method, self.where + path, trust_env=False, verify=False, timeout=90, **options)  # noqa: S501 -- plain HTTP
 
     def forget(self, entry, user, key):

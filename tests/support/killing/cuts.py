@@ -25,6 +25,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from tests.support.killing.load import GATEWAY_TENANT
 from tests.support.killing.pausing import Chat
 from tests.support.killing.processes import TIMEOUT
+from tests.support.path_names import repeat_name
 from tests.support.publishing import inbox_event
 from tests.support.waiting import until
 
@@ -43,7 +44,9 @@ class Leavers:
 
     def __init__(self, deployment, load):
         self._cluster = deployment.cluster
-        self._http = httpx.Client(base_url=deployment.gateways[1].url, timeout=TIMEOUT, trust_env=False)
+        self._http = httpx.Client(
+            auth=repeat_name, base_url=deployment.gateways[1].url, timeout=TIMEOUT, trust_env=False
+        )
         self._load = load
         names = [f"leaver-{uuid.uuid4().hex}" for _ in range(100)]
         partitions = self._cluster.partitions

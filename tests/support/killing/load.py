@@ -29,6 +29,7 @@ from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
+from tests.support.path_names import repeat_name
 from tests.support.publishing import inbox_event
 from tests.support.turns import call_tool
 from tests.support.waiting import until, until_async
@@ -103,7 +104,7 @@ class Load:
             event = inbox_event(self.erased, user=self.erased, tenant=GATEWAY_TENANT)
             producer.send(self._cluster.topic(INBOX), event, self.erased.encode()).get(_TIMEOUT)
         turns = itertools.count()
-        with httpx.Client(trust_env=False, timeout=20) as http:
+        with httpx.Client(auth=repeat_name, trust_env=False, timeout=20) as http:
             until(lambda: self._insist(http, turns, "GET", f"/memories?user={self.erased}")["items"], 0.2)
             self._insist(http, turns, "DELETE", f"/people/{self.erased}", headers={"idempotency-key": self.erased})
 
@@ -236,7 +237,7 @@ class Load:
     def _client(self, number: int) -> None:
         """Add memories through one gateway, and immediately read them through the other."""
         turns = itertools.count(number)
-        with httpx.Client(trust_env=False, timeout=20) as http:
+        with httpx.Client(auth=repeat_name, trust_env=False, timeout=20) as http:
             for n in itertools.count():
                 if self._stopping.wait(12 / self._rate):  # Pace the clients, or they would use all spare CPU.
                     return

@@ -118,7 +118,9 @@ class Operations:
         """Erase the user who was stored in the previous call, and store the next one."""
         if self._next_to_erase:
             erasure = self._begin("erase", user=self._next_to_erase)
-            answer = self._write(erasure, random.choice(GATEWAYS), "DELETE", f"/people/{erasure.user}")
+            answer = self._write(
+                erasure, random.choice(GATEWAYS), "DELETE", f"/people/{erasure.user}?user={erasure.user}"
+            )
             if answer and answer["done"]:
                 self._erased.append(erasure.user)
             else:

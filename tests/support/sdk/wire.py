@@ -15,6 +15,7 @@ from datarobot.rest import RESTClientObject
 from sap_cloud_sdk.agent_memory import AgentMemoryClient
 
 from mnemolog.http_client import create_ssl_context
+from tests.support.path_names import repeat_name
 from tests.support.sdk.servers import Credentials, Server
 
 Given = TypeVar("Given")
@@ -39,7 +40,7 @@ class Http:
         """Take the base URL, to which paths are appended verbatim, and default headers."""
         self.base = base
         self.headers = headers
-        self._http = httpx.Client(trust_env=False, timeout=60, verify=create_ssl_context(base))
+        self._http = httpx.Client(auth=repeat_name, trust_env=False, timeout=60, verify=create_ssl_context(base))
 
     def __enter__(self) -> Self:
         return self

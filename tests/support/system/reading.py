@@ -12,6 +12,7 @@ import httpx
 import pytest
 
 from deploy.stack.kafka import free_port
+from tests.support.path_names import repeat_name
 from tests.support.waiting import until
 
 LATER = "2099-01-01T00:00:00Z"
@@ -57,7 +58,7 @@ def serving(source, *options, **settings):
     port = free_port()
     with (
         running(source, "serve", *options, port=port, **settings) as process,
-        httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=120, trust_env=False) as http,
+        httpx.Client(auth=repeat_name, base_url=f"http://127.0.0.1:{port}", timeout=120, trust_env=False) as http,
     ):
         until(lambda: process.poll() is not None or _is_ready(http), 0.2, timeout=240)
         assert process.poll() is None

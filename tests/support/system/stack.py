@@ -9,6 +9,7 @@ import sys
 import httpx
 
 from deploy.stack.kafka import free_port
+from tests.support.path_names import repeat_name
 from tests.support.waiting import until
 
 
@@ -17,7 +18,7 @@ class Process:
 
     def __init__(self, popen, log, port):
         self.popen, self.log, self.port = popen, log, port
-        self.http = httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=60, trust_env=False)
+        self.http = httpx.Client(auth=repeat_name, base_url=f"http://127.0.0.1:{port}", timeout=60, trust_env=False)
 
     def read_health(self):
         assert self.popen.poll() is None, self.log.read_text()[-3_000:]

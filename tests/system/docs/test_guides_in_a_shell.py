@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import sys
 import tomllib
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -26,6 +25,7 @@ from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from tests.support import models
 from tests.support.chat_model import serve_chat_model
 from tests.support.examples import fill_in, find_block, read_programs, read_web_application, run_program
+from tests.support.on_terminal import start_on_terminal
 from tests.support.terminal import Terminal, split_session
 from tests.support.web import served
 
@@ -48,16 +48,9 @@ def run_shell(script):
     return subprocess.check_output(["/bin/sh", "-ec", script], text=True)
 
 
-@contextmanager
 def start_command(command):
-    """Start a long-running command, and yield its output lines."""
-    arguments = ["/bin/sh", "-c", f"exec env {command}"]
-    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
-        try:
-            yield process.stdout
-        finally:
-            process.terminate()
-            process.communicate()
+    """Return a context that runs a long-running command, and yields its output lines."""
+    return start_on_terminal(["/bin/sh", "-c", f"exec env {command}"])
 
 
 def wait_for_line(lines, text):

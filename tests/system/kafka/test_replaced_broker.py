@@ -72,7 +72,7 @@ def write_data(site, http, age):
 
     for user in ("ann", f"{age}-user"):
         memory = until(lambda user=user: add(user), accept=lambda response: response.is_success, timeout=180).json()
-    until(lambda: http.delete(f"/people/{age}-user").is_success, timeout=120)
+    until(lambda: http.delete(f"/people/{age}-user?user={age}-user").is_success, timeout=120)
     http.get("/memories", params={"user": "ann", "agent": f"{age}-agent"}).raise_for_status()
 
     options = {"tenant": "local", "actor": "agent/shop", "topic_prefix": site.cluster.prefix, "inbox": True}

@@ -75,4 +75,4 @@ def test_a_download_that_is_cut_off_gives_the_client_an_error(http, memory, monk
 
     monkeypatch.setattr(PersonExporter, "list_credentials", fail)
     with pytest.raises(httpx.RemoteProtocolError):
-        http.get("/people/lea/export", headers={"accept": "text/plain"})
+        http.get("/people/lea/export?user=lea", headers={"accept": "text/plain"})

@@ -93,11 +93,11 @@ def test_a_clients_request_reaches_its_route_and_user_or_fails(echoing, authorit
 
 @pytest.mark.parametrize("way", ["direct", "manual"])
 @pytest.mark.parametrize("route", USER_ROUTES, ids=lambda route: route.operation_id)
-def test_a_request_without_the_header_reaches_its_user(echoing, authority, route, way):
-    """Released clients and plain HTTP callers send no `Mnemolog-Name`, and may leave a slash unencoded."""
+def test_a_request_that_repeats_the_name_in_the_query_reaches_its_user(echoing, authority, route, way):
+    """Plain HTTP callers may send no `Mnemolog-Name`, and leave a slash unencoded."""
     with httpx.Client(verify=ssl.create_default_context(cafile=authority.ca), trust_env=False) as http:
         for user, encoded in [*((user, quote(user, safe="")) for user in [*KEPT_NAMES, "/lea"]), ("a/b", "a/b")]:
-            response = http.request(route.method, echoing[way] + route.path.format(user=encoded))
+            response = http.request(route.method, echoing[way] + route.path.format(user=encoded), params={"user": user})
             assert response.json() == [route.operation_id, user]
 
 
@@ -140,7 +140,7 @@ def test_erasing_a_user_whose_name_ends_like_a_route_keeps_another_users_hold(ur
     with Memory(urls[way]) as memory:
         for user in ("ops", "ops/hold"):
             memory.add("Likes tea.", user=user)
-        httpx.put(f"{urls[way]}/people/ops/hold", json={}, trust_env=False).raise_for_status()
+        httpx.put(f"{urls[way]}/people/ops/hold?user=ops", json={}, trust_env=False).raise_for_status()
 
         assert memory.forget(user="ops/hold").done
         assert memory.count(user="ops/hold") == 0

@@ -97,7 +97,9 @@ def test_a_download_that_outlasts_the_shutdown_lacks_the_closing_line_and_logs_n
         with socket.socket() as connection, connection.makefile("rb") as reply:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
             connection.connect(("127.0.0.1", int(server.url.rpartition(":")[2])))
-            connection.sendall(b"GET /people/ann/export HTTP/1.0\r\nHost: localhost\r\nAccept: text/plain\r\n\r\n")
+            connection.sendall(
+                b"GET /people/ann/export?user=ann HTTP/1.0\r\nHost: localhost\r\nAccept: text/plain\r\n\r\n"
+            )
             assert b" 200 " in reply.readline()
             yield reply
 

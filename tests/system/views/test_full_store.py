@@ -100,7 +100,7 @@ def test_guarantee_7_a_full_store_refuses_additions_and_can_be_emptied(site):
     site.stack.run("retention", "sweep")
     site.stack.start("serve", "--no-auth").wait_ready()
 
-    assert site.http.delete("/people/bob").is_success
+    assert site.http.delete("/people/bob?user=bob").is_success
     assert not site.has_messages("bob")
     until(lambda: site.say("cem").is_success, pause=0.5)
     assert not site.has_refused_a_write()
@@ -156,6 +156,6 @@ def test_a_rebuild_that_does_not_fit_frees_its_space(site):
     site.fill_to(0.86)
     site.stack.run("projections", "rebuild", code=1)
     assert not site.redis.keys("*mnemolog:v*:2:*")
-    assert site.http.delete("/people/bob").is_success
+    assert site.http.delete("/people/bob?user=bob").is_success
     until(lambda: site.read_ratio() < 0.82, pause=0.5)
     assert "version 2 is live" in site.stack.run("projections", "rebuild")

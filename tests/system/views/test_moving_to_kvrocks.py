@@ -42,7 +42,7 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
         assert "is live" in stack.run("projections", "rebuild", redis=kvrocks.url)
         # The deployment still uses Redis, so Kvrocks misses both changes.
         say(gateway, "dora", "bilby")
-        gateway.http.delete("/people/bob-the-second").raise_for_status()
+        gateway.http.delete("/people/bob-the-second?user=bob-the-second").raise_for_status()
         assert is_in_files("numbat")
 
         gateway.stop()
@@ -56,7 +56,7 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
         assert "wombat" in gateway.http.post("/context", json={"user": "ann", "query": "Is my pet a wombat?"}).text
 
         assert is_in_files("quokka")
-        erasure = gateway.http.delete("/people/cem-the-third").raise_for_status().json()["id"]
+        erasure = gateway.http.delete("/people/cem-the-third?user=cem-the-third").raise_for_status().json()["id"]
         until(lambda: not is_in_files("numbat", "bob-the-second", "quokka", "cem-the-third"), pause=0.5)
         assert is_in_files("wombat")
 

@@ -105,7 +105,7 @@ def test_the_preview_of_a_persons_erasure_matches_what_remains(data, hold):
     with open_app(data) as app:
         send, bob = app.connect("acme"), app.connect("acme", "bob")
         store_people(send, hold=False)
-        open_session(bob, "ann")
+        open_session(send, "ann", expect(bob("POST", "/api/v2/memory/new/", {}))["memorySpaceId"])
         open_session(bob, "bob")
         if hold:
             expect(send("PUT", "/people/ann/hold", {}))

@@ -109,7 +109,6 @@ WRITES = {
     "turns.replace_answer": Write(Writer.replace_answer, regenerate_last_answer),
     "look_ups.run": Write(lambda w: (pair := w.call_tool("context"))[0].look_up(pair[1])),
     "learning.learn": Write(lambda w: w.chat.learn(), lambda w: w.memory.delete(w.memory.list(user=w.user)[-1].id)),
-    "learning.estimate": Write(lambda w: w.chat.estimate_learning()),
     "undo.apply": Write(lambda w: w.memory.undo(conversation="chat", user=w.user).apply()),
     "erasure_plans.apply": Write(lambda w: w.memory.plan_erasure(user=w.user, containing="tea").apply()),
     "events.add": Write(lambda w: w.session.add("paid")),

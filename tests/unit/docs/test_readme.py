@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
@@ -16,6 +15,7 @@ from mcp.client.stdio import stdio_client
 
 from mnemolog import Memory
 from tests.support.examples import matches, read_programs, run_program
+from tests.support.on_terminal import start_on_terminal
 
 pytestmark = pytest.mark.unit
 README = (Path(__file__).parents[3] / "README.md").read_text("utf-8")
@@ -25,14 +25,8 @@ def find_command(name):
     return ["sh", "-c", "exec " + re.search(rf"(?m)(?:^| -- )(mnemolog {name} .*)", README)[1]]
 
 
-@contextmanager
 def start_command(name):
-    with subprocess.Popen(find_command(name), stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process.stdout
-        finally:
-            process.terminate()
-            process.communicate()
+    return start_on_terminal(find_command(name))
 
 
 async def search_over_mcp(query):
@@ -60,7 +54,7 @@ def test_readme_programs_run_and_its_commands_find_the_data_they_stored(tmp_path
         memory.add(fact, user="ann")
     assert "I'm vegan." in subprocess.check_output(find_command("search"), text=True)
     with start_command("console") as console:
-        link = next(line for line in console if line.startswith("http")).strip()
+        link = next(line for line in console if line.strip().startswith("http")).strip()
         assert httpx.get(link, follow_redirects=True, timeout=60).status_code == 200
         assert [hit["text"] for hit in asyncio.run(search_over_mcp("dark mode"))] == [fact]
         with start_command("serve") as server:

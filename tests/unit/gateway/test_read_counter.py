@@ -194,8 +194,7 @@ def test_every_audit_read_is_itself_counted() -> None:
     past = {"agent": "bot", "user": "ann", "query": "what was it", "as_of": to_text(NOW)}
     assert sap("POST", "/audit/search", json=past).status_code == 200
     found = {(action, scope): calls for action, scope, calls, _ in kept.counted()}
-    expected = {("audit", ANN): 2, ("audit", UsageScope()): 2, ("audit", UsageScope(stream="command/c-1")): 1}
-    assert found == expected
+    assert found == {("audit", UsageScope()): 5}  # They found nothing, so no name is recorded.
 
 
 def test_auditors_see_the_usage_of_their_tenant_only() -> None:
@@ -229,7 +228,7 @@ def test_any_response_with_contents_counts_as_a_read() -> None:
     recorder = a_recorder()
     server = Server(World(), recorder=recorder)
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
-    body = {"participants": ["p"], "lifecycleStrategies": []}
+    body = {"participants": ["ada"], "lifecycleStrategies": []}
     session = server.api("POST", f"memory/{space}/sessions/", json=body).json()["id"]
     assert taken(recorder) == []
     assert server.api("PATCH", f"memory/{space}/", json={}).status_code == 200
@@ -242,8 +241,7 @@ def test_any_response_with_contents_counts_as_a_read() -> None:
         [
             ("read", f"space/{space}", None),
             ("read", f"session/{session}", None),
-            ("count", None, "a"),
-            ("count", None, None),
+            ("count", None, None),  # Both previews found nothing, so they share a record without names.
         ],
         key=str,
     )

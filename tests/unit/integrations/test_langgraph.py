@@ -28,7 +28,7 @@ PERSON = ("memories", "{user}")
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologStore]:
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    found = MnemologStore(tmp_path / "data")
+    found = MnemologStore(tmp_path / "data", user_from=())
     yield found
     asyncio.run(found.close())
 
@@ -119,7 +119,7 @@ def test_memories_of_another_agent_can_be_used_through_the_store(
     with Memory(tmp_path) as memory:
         tea = memory.add("Ann likes tea.", user="ann")
         memory.add("Ann is vegetarian.", user="ann", key="diet")
-        store = MnemologStore(tmp_path, agent="assistant")
+        store = MnemologStore(tmp_path, user_from=(), agent="assistant")
         store.put(("ann",), "home", {"city": "Oslo"})
         values = {tea.id: {"text": "Ann likes tea."}, "diet": {"text": "Ann is vegetarian."}, "home": {"city": "Oslo"}}
         assert {item.key: item.value for item in store.search(("ann",))} == values
@@ -286,7 +286,7 @@ def test_paging_continues_beyond_the_limit_of_a_single_search(store):
 
 
 def test_retired_items_are_hidden_until_they_are_restored(memory, tmp_path):
-    store = MnemologStore(tmp_path / "data", retire=True)
+    store = MnemologStore(tmp_path / "data", user_from=(), retire=True)
     entry = memory.add("tea", user="ann", agent="langgraph")
     store.delete(("ann",), entry.id)
     assert (store.get(("ann",), entry.id), store.list_namespaces()) == (None, [])
@@ -295,11 +295,6 @@ def test_retired_items_are_hidden_until_they_are_restored(memory, tmp_path):
     asyncio.run(store.close())
 
 
-def test_a_namespace_without_a_user_pattern_logs_one_warning(store, caplog):
-    MnemologStore(store._memory, user_from=PERSON).put(ANN, "diet", {"text": "vegan"})
-    store.put(("ann",), "diet", {"text": "vegan"})
-    assert "user_from" not in caplog.text
-
-    for key in ("diet", "sport"):
-        store.put(BOB, key, {"text": "none"})
-    assert (caplog.text.count("no pattern of user_from"), "bob" in caplog.text) == (1, False)
+def test_the_store_must_be_told_which_namespaces_are_personal(tmp_path):
+    with pytest.raises(TypeError, match="user_from"):
+        MnemologStore(tmp_path / "data")

@@ -41,7 +41,7 @@ async function showScreen() {
   for (const leave of hooks.leave.splice(0)) leave();
   try {
     if (Date.now() - sessionChecked > SESSION_CHECK) {
-      Object.assign(session, { open: false }, await request("session"));
+      Object.assign(session, { open: false, limit: null, agent: null }, await request("session"));
       sessionChecked = Date.now();
     }
     if (!hasRight("auditor")) route.at = null;

@@ -21,6 +21,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.long_responses import LongResponse
 from mnemolog.projections.person_export import PersonExporter
 from mnemolog.workers.log.sqlite import SqliteLog
+from tests.support.path_names import repeat_name
 from tests.support.served_folder import serve_folder
 from tests.support.waiting import until
 
@@ -60,7 +61,7 @@ def data(tmp_path_factory):
 def connect(data, tmp_path):
     with (
         serve_folder(shutil.copytree(data, tmp_path / "copy")) as url,
-        httpx.Client(base_url=url, trust_env=False, timeout=60) as client,
+        httpx.Client(auth=repeat_name, base_url=url, trust_env=False, timeout=60) as client,
     ):
         yield client
 

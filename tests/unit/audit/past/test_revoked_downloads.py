@@ -24,7 +24,7 @@ from tests.support.served_folder import serve_with_services
 
 pytestmark = pytest.mark.unit
 EVENTS, EVENT_BYTES = 120, 100_000
-EXPORT = "/people/ann/export"
+EXPORT = "/people/ann/export?user=ann"
 DOWNLOADS = [
     (EXPORT, "application/json"),
     (EXPORT, "text/plain"),
@@ -112,7 +112,7 @@ def fetch_access_token(server, source):
         roles = ["mnemolog.program", "mnemolog.auditor"]
         token = server.issuer.token(tenant="local", roles=roles, nbf=seconds, exp=seconds + 60)
         return {"authorization": f"Bearer {token}"}, None
-    client = server.operate("credentials.create_client", roles=["auditor"], admin=True)
+    client = server.operate("credentials.create_client", roles=["auditor"])
     form = {"grant_type": "client_credentials", "client_id": client.id, "client_secret": client.secret}
     token = httpx.post(f"{server.url}/oauth/token", data=form, trust_env=False).json()["access_token"]
     return {"authorization": f"Bearer {token}"}, client.id
@@ -166,7 +166,9 @@ def test_a_short_export_is_refused_if_the_token_expires_while_it_is_being_read(s
         return encode_json(export)
 
     monkeypatch.setattr(Export, "encode_json", encode_later)
-    assert httpx.get(f"{server.url}/people/bob/export", headers=token.headers, trust_env=False).status_code == 401
+    assert (
+        httpx.get(f"{server.url}/people/bob/export?user=bob", headers=token.headers, trust_env=False).status_code == 401
+    )
 
 
 def test_a_revoked_feed_ends_cleanly(server, token):

@@ -49,7 +49,7 @@ def test_a_persons_export_is_parsed_without_a_second_copy_of_its_rows(tmp_path: 
     ]
     memory = {"content": "thé 🍵\n", "metadata": {"numbers": [1, 1.0, -0.0, 0.1, 1e22, 2**70], "none": None}}
     lists = {"memories": [memory], "messages": messages, "spaces": [], "sessions": [], "credentials": []}
-    document = {"user": "ann", **lists, "searches": [], "similar": [], "compared": True, "hold": {"reason": None}}
+    document = {"user": "ann", **lists, "searches": [], "hold": {"reason": None}}
     export = tmp_path / "export.json"
     export.write_text(json.dumps(document))
 

@@ -22,6 +22,7 @@ from mnemolog.folder.sharing import protocol
 from mnemolog.folder.sharing.guest import Guest
 from mnemolog.folder.sharing.listener import Listener
 from mnemolog.folder.sharing.protocol import Call, Connection, Greeting, HolderGone, HolderReply
+from mnemolog.process.server_process import run_json
 
 pytestmark = pytest.mark.unit
 posix = pytest.mark.skipif(sys.platform == "win32", reason="needs forks, signals, or deleting open files")
@@ -167,8 +168,8 @@ print(Memory(sys.argv[1] + "2").add("tea", user="ann").text, flush=True)
 def test_a_server_takes_over_a_folder_from_a_program_and_shows_the_same_data(folder, start):
     with Memory(folder) as memory:
         server = start("-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data")
-        line = next(line for line in server.stdout if b"MNEMOLOG_TOKEN" in line).decode()
-        url, token = re.findall(r"='?([^\s']+)", line)  # Windows uses PowerShell syntax.
+        url = re.search(r"http://\S+", server.first_line)[0]
+        token = run_json("tokens", "create", "--data", str(folder))["token"]
         memory.add("by the folder", user="ann")
         with Memory(url, token=token) as remote:
             remote.add("by the server", user="ann")

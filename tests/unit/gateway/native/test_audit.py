@@ -97,7 +97,8 @@ def test_audit_routes_need_the_auditor_role(pipeline: Any) -> None:
         assert plain.send("GET", path, headers=token).status_code == 403
         assert plain.send("GET", path).status_code == 401
     assert plain.sap("POST", "/audit/search", json={}).status_code in {400, 403}
-    assert served(pipeline).send("GET", f"/audit/history?stream={pipeline.memory}", headers=token).status_code == 200
+    assert served(pipeline).sap("GET", f"/audit/history?stream={pipeline.memory}").status_code == 200
+    assert served(pipeline).send("GET", f"/audit/history?stream={pipeline.memory}", headers=token).status_code == 403
 
 
 def test_guarantee_8_an_auditor_sees_only_their_own_tenant(pipeline: Any) -> None:

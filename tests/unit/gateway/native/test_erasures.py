@@ -45,7 +45,7 @@ def test_guarantee_8_a_user_token_erases_only_that_users_data() -> None:
     assert [erased(kind="memory", id=one) for one in memories] == [404, 202]
     assert [erased(kind="owner", agentID="a", invokerID=one) for one in ("bob", "ada")] == [403, 202]
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
-    body = {"participants": ["p"], "lifecycleStrategies": []}
+    body = {"participants": ["ada"], "lifecycleStrategies": []}
     session = server.api("POST", f"memory/{space}/sessions/", json=body).json()["id"]
     server.world.tokens[sha256("bob's")] = token_row(user="bob")
     for kind, one in (("session", session), ("space", space)):
@@ -125,7 +125,7 @@ def test_an_erasure_preview_returns_counts_and_erases_nothing() -> None:
 def test_an_agent_lists_due_extractions_and_completes_them() -> None:
     server = Server()
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
-    body = {"participants": ["p"], "lifecycleStrategies": []}
+    body = {"participants": ["ada"], "lifecycleStrategies": []}
     session = server.api("POST", f"memory/{space}/sessions/", json=body).json()["id"]
     listed = server.api("GET", f"memory/{space}/extractions/").json()
     assert [item["id"] for item in listed["items"]] == [session]

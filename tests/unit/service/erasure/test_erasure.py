@@ -128,8 +128,8 @@ def test_similar_names_are_shown_only_to_permitted_callers_and_never_erased(offi
     similar = ["Ann", "ann_1", "memories.ann", "users/ann/notes"]
     office.say(*(sample_commands.add_memory("OTHER", invoker=name) for name in (*similar, "anna", "joann")))
     office.say(sample_commands.add_memory("foreign", invoker="x.ann"), tenant="bolt")
-    assert office.call("people.export", caller="ann", user="ann").similar == []
-    for operation in ("people.export", "people.preview", "people.erase"):
+    assert "memories.ann" not in office.call("people.export", user="ann").model_dump_json()
+    for operation in ("people.preview", "people.erase"):
         assert office.call(operation, user="ann").similar == similar
     assert office.read_log().count("OTHER") == 6
     with pytest.raises(ServiceError, match=r"memories\.ann"):

@@ -3,7 +3,7 @@
 import { readPages } from "../frame/api.js";
 import { $, downloadJson, fill, h, userText } from "../frame/dom.js";
 import { shorten } from "../frame/format.js";
-import { makeLink, showPastBanner, trackScreen } from "../frame/frame.js";
+import { makeLink, mayChange, showPastBanner, trackScreen } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { eraseConversation, eraseMessage } from "../memories/erase.js";
 import { undoConversation } from "../memories/undo.js";
@@ -59,7 +59,7 @@ export async function showConversation(user, agent, name) {
     h("button.link.small", { onclick: () => explain(message) }, "Why did it say that?");
   const renderTools = (message) => [
     renderWhy(message),
-    h("button.link.small.danger.erase", { onclick: () => eraseMessage(message) }, "Erase…"),
+    mayChange() && h("button.link.small.danger.erase", { onclick: () => eraseMessage(message) }, "Erase…"),
   ];
   function draw() {
     showPastBanner();
@@ -75,9 +75,10 @@ export async function showConversation(user, agent, name) {
     h(
       "div.tools",
       renderTrialButton(owner, name),
-      h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
+      mayChange() && h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
       h("button.little", { onclick: () => downloadJson("conversation.json", grouped.flat().map(toExported)) }, "Export"),
-      h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
+      mayChange() &&
+        h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
     ),
   );
   fill($("main"), h("div.head.ruled", title, owner.entries.length > 0 && createSlider(owner.entries, draw)), area);

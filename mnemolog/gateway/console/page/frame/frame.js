@@ -6,6 +6,10 @@ import { formatActor, formatTime } from "./format.js";
 export const route = { path: ["people"], at: null, q: "", min: 0, id: null };
 export const session = { rights: [], tenant: "", name: "" };
 export const hasRight = (right) => session.rights.includes(right);
+/** Whether the credential's limit lets it add data. */
+export const mayAdd = () => session.limit !== "reader";
+/** Whether the credential's limit lets it change, undo or erase data. */
+export const mayChange = () => !session.limit;
 /** Whether this session may read the log and sessions, but not the screens of users. */
 export const isAuditorOnly = () => hasRight("auditor") && !hasRight("program") && !hasRight("person");
 /** The keyboard actions of the current screen; `show` draws it again, `leave` ends its work. */
@@ -112,6 +116,8 @@ export function showNavigation() {
     $("foot"),
     h("span", "Tenant ", h("b", session.tenant)),
     h("span", { title: session.name }, userText(formatActor(session.speaker ?? session.name))),
+    ...(session.limit ? [h("span.chip", session.limit === "reader" ? "Can only read" : "Can only read and add")] : []),
+    ...(session.agent ? [h("span.chip", "Writes only as ", userText(session.agent))] : []),
     ...(session.open ? [h("span.chip.bad", "Authentication is off")] : []),
     h(
       "span.row",

@@ -4,7 +4,7 @@ import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
-import { hasRight, isAuditorOnly, makeLink, showPane } from "../frame/frame.js";
+import { hasRight, isAuditorOnly, makeLink, mayChange, showPane } from "../frame/frame.js";
 import { undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
 
@@ -154,6 +154,7 @@ export function showFact(entry) {
             "Memories at that time",
           ),
           entry.actor &&
+            mayChange() &&
             hasRight("program") &&
             h(
               "button",

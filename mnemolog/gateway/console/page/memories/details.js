@@ -6,7 +6,7 @@ import { renderDiff } from "../frame/diff.js";
 import { $, copyText, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
-import { hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { hasRight, hooks, mayChange, route, saveRoute, showPane } from "../frame/frame.js";
 import { renderUser } from "./echoes.js";
 import { correctMemory, togglePinned, toggleRetired } from "./edit.js";
 import { eraseMemory } from "./erase.js";
@@ -40,13 +40,7 @@ async function loadDetails(owner, id) {
   return [
     memory.retired && h("p.note.then", `Agents no longer get this memory: it is ${RETIRED[memory.retired]}.`),
     h("p.full", userText(memory.text)),
-    h(
-      "div.tools",
-      !memory.retired && h("button.little", { onclick: () => correctMemory(memory) }, "Correct…"),
-      !memory.retired && h("button.little", { onclick: () => togglePinned(memory) }, memory.pinned ? "Unpin" : "Pin"),
-      h("button.little", { onclick: () => toggleRetired(memory) }, memory.retired ? "Restore" : "Retire"),
-      h("button.little.danger", { onclick: () => eraseMemory(origin) }, "Erase…"),
-    ),
+    mayChange() && renderTools(origin),
     renderSection("Learned from", [
       ...sources.map((source) => renderQuote(source)),
       erased > 0 && h("li.hit.quiet", `${plural(erased, "message")}, erased since`),
@@ -84,6 +78,17 @@ async function loadDetails(owner, id) {
   ];
 }
 
+function renderTools(origin) {
+  const { memory } = origin;
+  return h(
+    "div.tools",
+    !memory.retired && h("button.little", { onclick: () => correctMemory(memory) }, "Correct…"),
+    !memory.retired && h("button.little", { onclick: () => togglePinned(memory) }, memory.pinned ? "Unpin" : "Pin"),
+    h("button.little", { onclick: () => toggleRetired(memory) }, memory.retired ? "Restore" : "Retire"),
+    h("button.little.danger", { onclick: () => eraseMemory(origin) }, "Erase…"),
+  );
+}
+
 async function loadAnswers(owner, id, after = null) {
   const path = `memories/${encodeURIComponent(id)}/answers`;
   const { items, next } = await request(path, { query: { limit: ANSWERS, after } });
@@ -119,6 +124,7 @@ function renderVersion(owner, id, version, previous) {
     );
   const actions =
     actor &&
+    mayChange() &&
     h(
       "div.who",
       renderUndoVersion(owner, id, version),

@@ -3,7 +3,7 @@
 import { readPages, request } from "../frame/api.js";
 import { $, h, renderTime, userText } from "../frame/dom.js";
 import { normalizeName, plural } from "../frame/format.js";
-import { hasRight, navigate, session } from "../frame/frame.js";
+import { hasRight, mayAdd, navigate, session } from "../frame/frame.js";
 import { createTable } from "../frame/table.js";
 import { addMemory } from "../memories/edit.js";
 
@@ -90,7 +90,7 @@ export async function showPeople() {
         h("h1", "Users"),
         count,
         h("span.gap"),
-        h("button.little", { onclick: () => addMemory() }, "Add memory…"),
+        mayAdd() && h("button.little", { onclick: () => addMemory() }, "Add memory…"),
       ),
       h("div.tools", filter),
       h("p.quiet.small", "The counts are of all agents, and include retired memories."),
@@ -140,7 +140,7 @@ function renderWelcome() {
   return h(
     "div.page",
     h("div", h("h1", "No memories yet"), h("p.quiet", "Add the first one here, or from a program.")),
-    h("div", h("button.main", { onclick: () => addMemory() }, "Add memory…")),
+    mayAdd() && h("div", h("button.main", { onclick: () => addMemory() }, "Add memory…")),
     h(
       "pre.code",
       `from mnemolog import Memory\n\nmemory = Memory("${location.origin}", token="…")\nmemory.add("Ann prefers dark mode.", user="ann")`,

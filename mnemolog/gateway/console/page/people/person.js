@@ -6,7 +6,17 @@ import { request } from "../frame/api.js";
 import { $, downloadJson, fill, h, renderRow, showToast, userText } from "../frame/dom.js";
 import { formatActor, plural, shorten } from "../frame/format.js";
 import { createSearch } from "../frame/forms.js";
-import { explainAuditor, hasRight, makeLink, navigate, route, showPastBanner, trackScreen } from "../frame/frame.js";
+import {
+  explainAuditor,
+  hasRight,
+  makeLink,
+  mayAdd,
+  mayChange,
+  navigate,
+  route,
+  showPastBanner,
+  trackScreen,
+} from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { describeAction, isReadMark, renderFactText } from "../log/facts.js";
 import { showMemory } from "../memories/details.js";
@@ -125,11 +135,11 @@ function renderTitle(owner, news) {
     h(
       "div.tools",
       agent && renderTrialButton(owner),
-      h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
-      agent && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
-      agent && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
+      mayAdd() && h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
+      agent && mayChange() && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
+      agent && mayChange() && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
       h("button.little", { onclick: exportPerson }, "Export"),
-      hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
+      mayChange() && hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
     ),
   );
 }

@@ -1,0 +1,74 @@
+"""Enforce a credential's limits on what it writes: the roles `reader` and `appender`, and a token's agent.
+
+The guard calls this for every command, whichever route it came from. A command that is not known to be harmless is
+refused, so a new kind of command is unavailable to limited credentials until it is classified here.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.memory import MemoryTarget, Owner, PutMemory
+from mnemolog.domain.aggregates.message import Conversation, MessageTarget
+from mnemolog.domain.aggregates.named_session import AddEvent
+from mnemolog.domain.aggregates.session_commands import AppendEvents, CreateSession
+from mnemolog.domain.aggregates.space import CreateSpace
+from mnemolog.domain.erasure.ranges import ThingTarget
+from mnemolog.domain.ports.queries import ThingKind
+from mnemolog.domain.values.schema import Command
+from mnemolog.projections.provenance import Provenance
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import not_found_error
+
+
+def limit_to_adding(principal: Principal, command: Command) -> Command:
+    """Return an appender's command in a form that cannot replace anything. Raises ServiceError if there is none."""
+    # Learning and imports add data too, but they also change existing memories.
+    principal.require_writing(only_adds=command.ADDS and command.SENDER == "agent")
+    if not isinstance(command, PutMemory):
+        return command
+
+    # With an expected version of 0, the sequencer rejects a key that exists.
+    principal.require_writing(only_adds=not command.target.expected)
+    return command.model_copy(update={"target": command.target.model_copy(update={"expected": 0})})
+
+
+async def require_own_agent(
+    provenance: Provenance, principal: Principal, command: Command, *, may_be_gone: bool
+) -> None:
+    """Raise ServiceError unless a command writes only as the token's agent.
+
+    `may_be_gone` allows an id that no longer exists, so that a deletion can be retried.
+    """
+
+    async def read_agents(kind: ThingKind, identifier: str) -> list[str | None]:
+        read = provenance.read_memories if kind == "memory" else provenance.read_messages
+        rows = await read(principal.tenant, [identifier])
+        if not (rows or may_be_gone):
+            raise not_found_error(kind)
+        return [row["agent"] for row in rows]
+
+    agents: list[str | None]
+    match command.target:
+        case Owner(agent=agent) | Conversation(agent=agent):
+            agents = [agent]
+        case MemoryTarget(memory=identifier) | ThingTarget(kind="memory", id=identifier):
+            agents = await read_agents("memory", identifier)
+        case MessageTarget(message=identifier) | ThingTarget(kind="message", id=identifier):
+            agents = await read_agents("message", identifier)
+        case _:
+            agents = _list_session_agents(command)
+
+    for name in agents:
+        principal.require_agent(name)
+
+
+def _list_session_agents(command: Command) -> list[str | None]:
+    """Return the agents that a command names as the senders of events. None means that it changes shared data."""
+    match command:
+        case AddEvent():
+            return [event.agent for event in command.parts]
+        case AppendEvents():
+            return [event.emitter.id for event in command.parts if event.emitter.type == "agent" and event.emitter.id]
+        case CreateSpace() | CreateSession():
+            return []
+        case _:
+            return [None]
