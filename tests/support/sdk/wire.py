@@ -26,7 +26,18 @@ Clients = Callable[..., AgentMemoryClient]
 Connect = Callable[..., RESTClientObject]
 """Connects the DataRobot SDK as a user: `(tenant, user="ann", **options)`."""
 
-NATIVE = ("/memories", "/conversations", "/people", "/mcp", "/messages", "/context", "/undo", "/forget", "/index")
+NATIVE = (
+    "/audit",
+    "/memories",
+    "/conversations",
+    "/people",
+    "/mcp",
+    "/messages",
+    "/context",
+    "/undo",
+    "/forget",
+    "/index",
+)
 NATIVE += ("/events", "/sessions")
 """Path prefixes of the native API, whose errors follow RFC 9457."""
 RETRIED = {413, 429, 502, 503, 504}

@@ -245,7 +245,8 @@ def test_web_application_example_works_with_two_workers(monkeypatch):
     page = (Path(__file__).parents[3] / "docs" / "guide/web-application.md").read_text("utf-8")
     port = str(free_port())
     with models.serving() as model:
-        model.says = lambda request: request.reply(b'data: {"choices": [{"delta": {"content": "Noted."}}]}\n\n')
+        chunk = b'data: {"choices": [{"delta": {"content": "Noted."}, "finish_reason": "stop"}]}\n\n'
+        model.says = lambda request: request.reply(chunk)
         variables = {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any", "UVICORN_PORT": port}
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
