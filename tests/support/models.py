@@ -112,7 +112,8 @@ def chat(handler, text="Noted."):
         choice = {"message": {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"}
         written(handler, 200, json.dumps({"choices": [choice]}).encode())
     elif body.get("stream"):
-        chunks = (json.dumps({"choices": [{"delta": {"content": letter}}]}) for letter in text)
+        choices = [*({"delta": {"content": letter}} for letter in text), {"delta": {}, "finish_reason": "stop"}]
+        chunks = (json.dumps({"choices": [choice]}) for choice in choices)
         written(handler, 200, "".join(f"data: {chunk}\n\n" for chunk in chunks).encode())
     else:
         said(handler, text)

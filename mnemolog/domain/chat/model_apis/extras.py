@@ -10,6 +10,10 @@ from datetime import date
 from enum import Enum
 from typing import Any
 
+OMITTED = "mnemolog.omitted"
+"""Lists the fields of a reply, such as its reasoning, that were too large to store."""
+_MAX_OMITTED = 20
+_MAX_NAME = 64
 _MAX_DEPTH = 24
 _MAX_BYTES = 1_000_000
 # Matches Base64 data, either as a data URL, as three or more wrapped lines, or as a run of at least 256 characters.
@@ -22,15 +26,20 @@ _SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
 def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert the non-empty fields to JSON, without binary data. The largest are dropped if the total exceeds 1 MB."""
+    """Convert the non-empty fields to JSON, without binary data.
+
+    If the total exceeds 1 MB, the largest are dropped, and `OMITTED` lists their names.
+    """
     extras = {name: value for name, value in strip_bytes(fields).items() if value}
     sizes = {name: len(json.dumps([name, value], ensure_ascii=False).encode()) for name, value in extras.items()}
 
     room = _MAX_BYTES
+    omitted = []
     for name in sorted(sizes, key=sizes.__getitem__):
         if (room := room - sizes[name]) < 0:
             del extras[name]
-    return extras
+            omitted.append(name[:_MAX_NAME])
+    return {**extras, OMITTED: omitted[:_MAX_OMITTED]} if omitted else extras
 
 
 def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:

@@ -46,7 +46,7 @@ from mnemolog.domain.chat.model_apis.results import (
 )
 from mnemolog.domain.chat.model_apis.silence import explains_silence, explains_silent_stream
 from mnemolog.domain.chat.model_apis.streamed_calls import ends_within_call, format_open_calls, join_streamed_items
-from mnemolog.domain.chat.model_apis.streams import is_stream, read_stream
+from mnemolog.domain.chat.model_apis.streams import has_broken_off, is_stream, read_stream
 from mnemolog.domain.chat.returned_hits import find_hits
 from mnemolog.domain.chat.speech import NO_WORDS, split_leading_reasoning
 
@@ -120,7 +120,7 @@ def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
     metadata = converted.get("metadata", {})
 
     ending = classify_ending(reply)
-    if list_calls(metadata) and _has_broken_off(reply, message):
+    if _ends_within_call(reply, message) if list_calls(metadata) else has_broken_off(reply):
         ending = "failed"
 
     lacks_words = converted["text"] == NO_WORDS and ending not in _OPEN_ENDINGS
@@ -183,7 +183,7 @@ def _select_reply_fields(message: Mapping[str, Any]) -> dict[str, Any]:
     return {**known, **strip_request(unknown)}
 
 
-def _has_broken_off(reply: Any, message: Mapping[str, Any]) -> bool:
+def _ends_within_call(reply: Any, message: Mapping[str, Any]) -> bool:
     """Return whether a stream ended in the middle of a tool call, which clients don't always report as an error."""
     if has_reason(reply):
         return False

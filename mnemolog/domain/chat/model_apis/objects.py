@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from mnemolog.domain.chat.model_apis.finish_reasons import classify_reason, find_reason
-from mnemolog.domain.chat.model_apis.streamed_calls import ends_within_call
 
 _LANGCHAIN_ROLES = {
     "human": "user",
@@ -60,7 +59,7 @@ def _dump_model(model: Any) -> Any:
     if not isinstance(fields, dict):  # A root model may not dump to a dict.
         return fields
 
-    if _get_class_name(model) in _JOINED_STREAMS and _may_end_within_call(fields):
+    if _get_class_name(model) in _JOINED_STREAMS and not find_reason(fields):
         fields["stop_reason"] = "error"
     if "role" in fields and hasattr(model, "content"):
         return {"content": None, **fields}
@@ -84,19 +83,3 @@ def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 def _get_class_name(value: object) -> str:
     return type(value).__name__.partition("[")[0]
-
-
-def _may_end_within_call(response: Mapping[str, Any]) -> bool:
-    """Return whether a stream may have been cut off in the middle of its last tool call.
-
-    This is only possible without a finish reason. Anthropic's SDK closes truncated JSON, so the call can look complete.
-    """
-    if find_reason(response):
-        return False
-    match response:
-        case {"content": [*_, {"type": "tool_use"}]}:
-            return True
-        case {"choices": _}:
-            return ends_within_call([response])
-        case _:
-            return False

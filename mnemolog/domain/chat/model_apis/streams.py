@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mnemolog.domain.chat.model_apis.events import is_boundary, is_piece, join_pieces, open_event, read_event
+from mnemolog.domain.chat.model_apis.finish_reasons import has_reason
 from mnemolog.domain.chat.model_apis.parts import get_text, join_parts
 from mnemolog.domain.chat.model_apis.replies import (
     find_message,
@@ -21,11 +22,11 @@ from mnemolog.domain.chat.model_apis.replies import (
 )
 
 _LAST_EVENTS = {
-    "message_start": "message_stop",  # Anthropic
-    "response.created": "response.completed",  # OpenAI's Responses
-    "messageStart": "messageStop",  # Bedrock
+    "message_stop": ("message_start", "content_block_delta"),  # Anthropic
+    "response.completed": ("response.created", "response.output_text.delta"),  # OpenAI's Responses
+    "messageStop": ("messageStart", "contentBlockDelta"),  # Bedrock
 }
-"""Maps the event that starts a stream to the event that must end it."""
+"""Maps the event that must end a stream to the events that identify the stream's protocol."""
 
 
 class MessageBreaks:
@@ -61,16 +62,18 @@ def is_stream(content: Any) -> bool:
     return any(is_piece(name) or is_boundary(name) for name in names) and not _read_whole(content)
 
 
-def lacks_last_event(reply: Any) -> bool:
-    """Return whether a stream is missing the final event that its protocol requires. Chat Completions has none."""
-    if not isinstance(reply, list | tuple):
+def has_broken_off(reply: Any) -> bool:
+    """Return whether a provider's stream lacks the finish reason or final event that its protocol requires."""
+    if not isinstance(reply, list | tuple) or has_reason(reply):
         return False
 
     events = [event for event in reply if isinstance(event, Mapping)]
     if events and events[-1].get("done") is False:  # Ollama
         return True
+    if any("choices" in event or "candidates" in event for event in events):  # Chat Completions and Gemini
+        return True
     names = {open_event(event)[0] for event in events}
-    return any(first in names and last not in names for first, last in _LAST_EVENTS.items())
+    return any(last not in names and not names.isdisjoint(others) for last, others in _LAST_EVENTS.items())
 
 
 def read_stream(events: Sequence[Any]) -> str:

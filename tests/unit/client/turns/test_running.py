@@ -249,7 +249,8 @@ def test_a_paused_reply_is_resumed(desk):
     ],
 )
 def test_the_streamed_text_matches_the_stored_text(desk, pieces, shown):
-    answer = desk.run([({"choices": [{"delta": {"content": piece}}]} for piece in pieces)])
+    last = {"choices": [{"delta": {}, "finish_reason": "stop"}]}
+    answer = desk.run([iter([*({"choices": [{"delta": {"content": piece}}]} for piece in pieces), last])])
     assert (desk.shown, answer.text) == (shown, "".join(shown))
 
 

@@ -146,7 +146,16 @@ def test_text_parts_are_joined_with_newlines_and_split_surrogates_are_merged():
 def test_an_oversized_field_is_dropped_and_a_thinking_block_keeps_its_signature():
     thought = {"type": "thinking", "thinking": "Hm.", "signature": DATA}
     message = convert_reply({"content": [thought, TEXT], "logprobs": "so long " * 600_000})
-    assert message == {"role": "assistant", "text": WORDS, "metadata": {"parts": [thought]}}
+    assert (message["text"], message["metadata"]) == (WORDS, {"parts": [thought], "mnemolog.omitted": ["logprobs"]})
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"reasoning_content": "Hm. " * 400_000}, {"content": f"<think>{'Hm. ' * 400_000}</think>Hi"}],
+    ids=["field", "tag"],
+)
+def test_reasoning_that_is_too_large_leaves_a_mark(fields):
+    assert convert_reply({"content": "Hi", **fields})["metadata"].keys() == {"mnemolog.omitted"}
 
 
 def test_only_a_leading_think_block_is_moved_to_the_metadata():
