@@ -43,7 +43,7 @@ fi
 [ -n "$progress" ] || kube create configmap restore --from-literal progress=started
 if [ "$progress" != "imported $backup" ]; then
     create_topics
-    in_shell mnemolog audit import "/backups/$backup"
+    in_shell mnemolog audit import "/backups/$backup" --force # The erasure list is applied below.
     kube patch configmap restore --patch "{\"data\": {\"progress\": \"imported $backup\"}}"
 fi
 

@@ -1,6 +1,6 @@
-"""Include the sharing and retention settings in an export, since they are not part of the log.
+"""Carry the sharing and retention settings along with an export, since they are not part of the log.
 
-The import uses them to report differences.
+A folder saves them. On Kafka each process has its own settings, so an import can only check that they were set.
 """
 
 from __future__ import annotations
@@ -11,42 +11,49 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.settings.kept import apply_kept
-from mnemolog.settings.settings import OF_FOLDER, Settings
+from mnemolog.settings.kept import keep_settings, read_kept
+from mnemolog.settings.loading import check_settings
+from mnemolog.settings.settings import OF_FOLDER, BadConfiguration, Settings
 
 _FILE = "source-settings.json"
 
 
-def write_source_settings(export: Path, settings: Settings) -> list[str]:
-    """Save the settings in an export, and return those that differ from the defaults as environment variables."""
+def write_source_settings(export: Path, settings: Settings) -> None:
+    """Save the settings in an export."""
     values = {name: getattr(settings, name) for name in sorted(OF_FOLDER)}
     (export / _FILE).write_bytes(json.dumps(values, indent=2).encode() + b"\n")
-    return _list_differences(values, Settings())
 
 
-def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
-    """Return the exported settings that differ in the target, or None if the export has no settings.
-
-    Raises Malformed.
-    """
-    file = export / _FILE
+def read_source_settings(export: Path) -> dict[str, Any] | None:
+    """Return the exported settings that differ from the defaults, or None if the export has none. Raises Malformed."""
+    file, defaults = export / _FILE, Settings()
     try:
-        values = dict(json.loads(file.read_bytes()))
+        exported = dict(json.loads(file.read_bytes()))
+        values = {name: exported[name] for name in sorted(OF_FOLDER & exported.keys())}
+        if any(type(value) is not type(getattr(defaults, name)) for name, value in values.items()):
+            raise TypeError  # noqa: TRY301 -- reported like any other damage
+        check_settings(values)
     except FileNotFoundError:
         return None
-    except (ValueError, TypeError) as error:
+    except (ValueError, TypeError, BadConfiguration) as error:
         message = f"{file} is damaged; use an intact copy, or delete this file and compare the settings yourself"
         raise Malformed(message) from error
-
-    # Compare with the folder's saved settings, because an import doesn't persist the current ones.
-    if target.runtime == "embedded":
-        target = apply_kept(Settings(data=target.data))
-    return _list_differences(values, target)
+    return {name: value for name, value in values.items() if value != getattr(defaults, name)}
 
 
-def _list_differences(values: Mapping[str, Any], settings: Settings) -> list[str]:
-    return [
-        f"MNEMOLOG_{name.upper()}={json.dumps(value)}"
-        for name, value in values.items()
-        if name in OF_FOLDER and value != getattr(settings, name)
-    ]
+def require_source_settings(source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
+    """Raise BadConfiguration unless each of the source's settings has been set, to whatever value."""
+    # Only a folder uses `command_days`.
+    if missing := [name for name in source if name not in {*named, "command_days"}]:
+        variables = " ".join(f"MNEMOLOG_{name.upper()}={json.dumps(source[name])}" for name in missing)
+        message = (
+            "nothing was imported, because the exported log had settings that are not set here, and the defaults"
+            f" could erase data sooner. Set them for this command and for every gateway and worker: {variables}"
+        )
+        raise BadConfiguration(message)
+
+
+def keep_source_settings(folder: Path, source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
+    """Save the source's settings in a folder, unless the folder or the caller has chosen other values."""
+    kept = read_kept(folder)
+    keep_settings(folder, {**{name: value for name, value in source.items() if name not in kept}, **named})

@@ -305,7 +305,10 @@ def test_only_sequencers_and_projectors_run_until_a_restore_has_applied_the_eras
     site.run("restore.sh", BACKUP)
 
     history = [line.removeprefix("exec deployment/backup-shell ") for line in site.cluster.history]
-    imported, erased = f"mnemolog audit import /backups/{BACKUP}", "mnemolog erasures apply /backups/erasures.jsonl"
+    imported, erased = (
+        f"mnemolog audit import /backups/{BACKUP} --force",
+        "mnemolog erasures apply /backups/erasures.jsonl",
+    )
     assert history.count(imported) == 1
 
     def list_started(command):

@@ -9,7 +9,9 @@ import pytest
 
 from mnemolog import SHARED
 from mnemolog.audit import verifier
-from mnemolog.settings.kept import keep_settings
+from mnemolog.cli.audit.moved_settings import require_source_settings
+from mnemolog.settings.kept import keep_settings, read_kept
+from mnemolog.settings.settings import BadConfiguration
 from tests.support.command_line import Run, bring, facts
 from tests.support.sample_commands import add_memory, delete_memory
 
@@ -71,26 +73,53 @@ def test_the_import_of_shared_memories_says_that_sharing_is_off(
         assert ("sharing is off" in said) == (name == "shared")
     (tmp_path / "on.toml").write_text("shared = true")
     command = ("audit", "import", str(tmp_path / "shared"), "--config", str(tmp_path / "on.toml"))
-    assert "at the next start" in run(*command, where=tmp_path / "new-on").err
+    assert not run(*command, where=tmp_path / "new-on").err
+    assert read_kept(tmp_path / "new-on")["shared"].value
 
-    refused = run("audit", "import", str(tmp_path / "shared"), where=tmp_path / "new-personal")
-    assert -1 < refused.err.find("sharing is off") < refused.err.find("not empty"), (
-        "it is said before the import begins"
+
+def test_an_old_export_needs_an_erasure_list_which_is_then_applied(run, data, tmp_path, memory, monkeypatch):
+    export, early, late = (str(tmp_path / name) for name in ("out", "early.jsonl", "late.jsonl"))
+    run("erasures", "list", early)
+    run("audit", "export", export)
+    assert run("erase", "memory", memory, "--tenant", "acme").code == 0
+    run("erasures", "list", late)
+    monkeypatch.setattr("mnemolog.cli.audit.export._FRESH", 0)
+
+    for options in ((), ("--erasures", early)):
+        refused = run("audit", "import", export, *options, where=tmp_path / "refused")
+        assert (refused.code, "--erasures FILE" in refused.err) == (1, True)
+        assert not (tmp_path / "refused" / "mnemolog.db").exists()
+    assert (
+        "1 restored item erased again" in run("audit", "import", export, "--erasures", late, where=tmp_path / "a").out
     )
+    assert run("audit", "import", export, "--force", where=tmp_path / "b").code == 0
 
 
-def test_an_import_lists_the_settings_that_were_not_carried_over(run, data, tmp_path, memory):
+def test_an_import_into_kafka_is_refused_until_the_sources_settings_are_set():
+    source = {"grace_days": 365, "keep_given": True, "command_days": 1}
+    with pytest.raises(BadConfiguration, match=r": MNEMOLOG_GRACE_DAYS=365$"):
+        require_source_settings(source, {"keep_given": False})
+    require_source_settings(source, {"keep_given": True, "grace_days": 365})
+
+
+def test_an_import_saves_the_sources_settings_unless_the_folder_has_its_own(run, data, tmp_path, memory):
     export = tmp_path / "out"
     keep_settings(data, {"grace_days": 365, "keep_given": True})
-    keep_settings(tmp_path / "prepared", {"grace_days": 365, "keep_given": True, "command_days": 1})
-    both = ": MNEMOLOG_GRACE_DAYS=365 MNEMOLOG_KEEP_GIVEN=true\n"
+    keep_settings(tmp_path / "prepared", {"grace_days": 90})
+    run("audit", "export", str(export))
 
-    assert run("audit", "export", str(export)).err.endswith(both)
-    assert run("audit", "import", str(export), where=tmp_path / "new").err.endswith(both)
-    assert run("audit", "import", str(export), where=tmp_path / "prepared").err.endswith(": MNEMOLOG_COMMAND_DAYS=7\n")
+    for name, grace_days in (("new", 365), ("prepared", 90)):
+        assert not run("audit", "import", str(export), where=tmp_path / name).err
+        kept = {setting: entry.value for setting, entry in read_kept(tmp_path / name).items()}
+        assert kept == {"grace_days": grace_days, "keep_given": True}
+
+    (tmp_path / "new" / "settings.json").unlink()
+    run("clients", "create", "--tenant", "acme", "--id", "shop", where=tmp_path / "new")
+    assert run("audit", "import", str(export), where=tmp_path / "new").code == 1
+    assert not read_kept(tmp_path / "new")
 
     (export / "source-settings.json").write_text("{")
     assert "is damaged" in run("audit", "import", str(export), where=tmp_path / "older").err
     (export / "source-settings.json").unlink()
     older = run("audit", "import", str(export), where=tmp_path / "older")
-    assert (older.code, "does not list them" in older.err) == (0, True)
+    assert (older.code, "does not list the settings" in older.err) == (0, True)
