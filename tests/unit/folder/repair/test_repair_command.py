@@ -85,8 +85,9 @@ def repair(capsys: pytest.CaptureFixture[str]) -> Callable[..., str]:
     def run(folder: str, *options: str) -> str:
         before = read_files(folder)
         capsys.readouterr()
-        assert main(["repair", "new", "--data", folder, *options]) == 0
+        code = main(["repair", "new", "--data", folder, *options])
         report = capsys.readouterr().out
+        assert "--json" in options or code == ("incomplete:" in report)
         assert read_files(folder) == before
         assert not any(SECRET.encode() in content for content in read_files("new").values())
         assert "Note" not in report
@@ -247,12 +248,12 @@ def test_an_impossible_repair_is_refused_and_leaves_no_files(capsys: pytest.Capt
     assert sorted(path.name for path in Path().iterdir()) == ["closed", "killed"]
 
 
-def test_a_strict_repair_fails_if_anything_is_lost(repair):
-    assert main(["repair", "whole", "--data", "closed", "--strict"]) == 0
+def test_a_repair_fails_if_anything_is_lost(repair):
+    assert main(["repair", "whole", "--data", "closed"]) == 0
     Path("closed/settings.json").write_text("{")
 
     assert repair("closed").splitlines()[-1] == "incomplete: the new folder lacks settings.json"
-    assert main(["repair", "strict", "--data", "closed", "--strict", "--json"]) == 1
+    assert main(["repair", "partial", "--data", "closed", "--json"]) == 1
 
 
 def test_a_usage_log_that_is_lost_with_its_index_is_reported(repair):
