@@ -17,9 +17,11 @@ from mnemolog.domain.events import cloud_event
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CommandRecord
+from mnemolog.folder.sharing import missed_sweep
 from mnemolog.process import clock
 from mnemolog.server.data_folder import FolderFiles
 from tests.support import sample_commands
+from tests.support.clocks import pass_days
 
 pytestmark = pytest.mark.unit
 
@@ -131,3 +133,24 @@ def test_unrepresentable_times_stored_by_an_earlier_release_are_readable(tmp_pat
         assert memory.conversations(user="bob")
     for command in (["audit", "verify"], ["list"], ["people", "export", "bob"], ["people", "show", "bob"]):
         assert main([*command, "--data", str(tmp_path)]) == 0
+
+
+@pytest.mark.parametrize("has_swept", [True, False])
+def test_a_clock_that_leaps_ahead_erases_nothing_until_it_has_lasted_a_day(tmp_path: Path, has_swept: bool) -> None:
+    def count_on(day: int) -> tuple[int, int]:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(missed_sweep, "CLOSING_SECONDS", 60)
+            pass_days(patch, day)
+            Memory(tmp_path).close()  # Closing waits for retention's first pass.
+            with Memory(tmp_path) as memory:
+                return len(memory.conversation("c", user="ann").messages()), memory.count(user="ann", retired=True)
+
+    with Memory(tmp_path) as memory:
+        memory.set_retention(message_days=90)
+        memory.conversation("c", user="ann").add("user", "I like tea.")
+        memory.retire(memory.add("Likes tea.", user="ann").id)
+    if not has_swept:  # as after a restore, or on a worker with a new disk
+        (tmp_path / "last-sweep").unlink()
+
+    # The corrected clock on day 1 ends the first pause, so day 400 starts another.
+    assert [count_on(day) for day in (365, 1, 400, 401)] == [(1, 1), (1, 1), (1, 1), (0, 0)]

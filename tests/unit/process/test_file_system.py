@@ -1,4 +1,4 @@
-"""On a network file system, a new data folder is refused and an existing one gets a warning."""
+"""On a network file system, a new data folder is refused and an existing one takes no writes."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
+from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.process.file_system import detect_host_share_type, detect_network_type
 from mnemolog.server import data_folder
@@ -33,7 +35,7 @@ def test_a_folders_file_system_type_is_detected(tmp_path: Path, kind: str, found
 def test_no_new_log_is_created_on_a_network_file_system(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """An existing log keeps working, with a warning."""
+    """An existing log opens, with a warning."""
     with monkeypatch.context() as away:
         away.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
         with pytest.raises(Unavailable, match=r"network file system \(nfs4\).*choose a folder on a local disk"):
@@ -41,7 +43,28 @@ def test_no_new_log_is_created_on_a_network_file_system(
     asyncio.run(FolderFiles(tmp_path).log().close())
     monkeypatch.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
     asyncio.run(FolderFiles(tmp_path).log().close())
-    assert "a second machine" in caplog.text
+    assert "takes no writes" in caplog.text
+
+
+def test_a_folder_on_a_network_file_system_takes_no_writes_but_can_be_read_and_moved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remote, local = tmp_path / "remote", tmp_path / "local"
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(remote) as memory:
+        memory.add("Likes tea.", user="ann")
+    monkeypatch.setattr(data_folder, "detect_network_type", lambda path: "nfs4" if path.name == "remote" else "")
+
+    with Memory(remote, patience=1) as memory:
+        assert len(memory.search("tea", user="ann")) == 1
+        with pytest.raises(Unavailable, match="network file system"):
+            memory.add("Likes coffee.", user="ann")
+    assert main(["backup", str(tmp_path / "backup"), "--data", str(remote)]) == 0
+    assert main(["restore", str(tmp_path / "backup"), "--data", str(local), "--force"]) == 0
+
+    with Memory(local) as memory:
+        memory.add("Likes cake.", user="ann")
+        assert [entry.text for entry in memory.list(user="ann")] == ["Likes tea.", "Likes cake."]
 
 
 @pytest.mark.parametrize("kind", ["virtiofs", "fuse.virtiofs", "9p", "fakeowner", "vboxsf"])

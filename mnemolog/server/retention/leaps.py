@@ -1,0 +1,63 @@
+"""Pause retention for a day after the clock leaps far ahead.
+
+A starting process cannot tell a wrong clock from a long pause. Erasing is permanent, so it waits until the new time has
+lasted. Shorter leaps look like holidays, and are trusted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+
+from mnemolog.domain.ports.checkpoints import read_last_record
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.times import DAY, from_text, to_text
+from mnemolog.process.clock import LONG
+from mnemolog.settings.nightly import LastRunFile
+
+_log = logging.getLogger(__name__)
+ReadLogTime = Callable[[], Awaitable[int | None]]
+
+
+class LeapGuard:
+    """Remembers in a file when the clock was first seen far ahead, so that the pause survives restarts."""
+
+    def __init__(self, first_seen: LastRunFile) -> None:
+        self._first_seen = first_seen
+        self._has_warned = False
+
+    def trusts(self, now: int, last_swept: int) -> bool:
+        """Return whether data may be erased for its age at `now`. Raises OSError."""
+        first_seen = self._first_seen.read()
+        if now - last_swept < LONG:
+            if first_seen is not None:  # A later leap must not count the time since this one.
+                self._first_seen.clear()
+            self._has_warned = False
+            return True
+
+        if first_seen is None or first_seen > now:
+            self._first_seen.write(first_seen := now)
+        if now - first_seen >= DAY:
+            return True
+
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "retention last ran at %s, and the clock says %s. In case the clock is ahead, nothing is erased for its"
+                " age before %s; if the clock is right, `mnemolog retention sweep` sweeps now",
+                *map(to_text, (last_swept, now, first_seen + DAY)),
+            )
+        return False
+
+
+async def read_log_time(open_log: Callable[[], Log], partitions: int) -> int | None:
+    """Return the time of the newest fact (µs), or None if there is none. Raises Unavailable."""
+    log = open_log()
+    try:
+        newest = [
+            await read_last_record(log, partition, await log.end(partition), lambda record: "ce_time" in record.headers)
+            for partition in range(partitions)
+        ]
+    finally:
+        await log.close()
+    return max((from_text(record.headers["ce_time"]) for record in newest if record), default=None)
