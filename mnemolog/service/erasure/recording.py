@@ -7,9 +7,10 @@ the data to erase.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
+from mnemolog.domain.aggregates.named_session import SPACE_KEY
 from mnemolog.domain.aggregates.person import (
     THINGS,
     Backlog,
@@ -18,6 +19,7 @@ from mnemolog.domain.aggregates.person import (
     PersonTarget,
     Things,
 )
+from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import Command, dump_given, nonempty
@@ -95,22 +97,33 @@ class ErasureRecorder:
         await self._record_backlog(ctx, pending)
         return accepted
 
+    async def delete_session(
+        self, ctx: Context, command_ends: CommandEnds, user: str, name: str, delete: Callable[[], Awaitable[bool]]
+    ) -> bool:
+        """Call `delete`, and schedule the erasure of the session's events in the inbox. Return whether any existed."""
+        part = canonical_json.text([_BACKLOG_PART, user, name])  # One key may delete several sessions.
+        pending = await self._find_backlog(ctx, command_ends, part, user=user, agent=SPACE_KEY, group=name)
+        was_stored = await delete()
+        return await self._record_backlog(ctx, pending, part) is not None or was_stored
+
     async def _find_backlog(
-        self, ctx: Context, command_ends: CommandEnds, **names: str
+        self, ctx: Context, command_ends: CommandEnds, part: str = _BACKLOG_PART, **names: str
     ) -> tuple[Extent, Backlog] | None:
         backlog = await self._backlogs.take(**names)
         if backlog is None:
             return None
-        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, _BACKLOG_PART)
+        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, part)
         return Extent(edge=await self._cutoffs.take(command_ends), tenant=True, **nonempty(request=request)), backlog
 
-    async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
+    async def _record_backlog(
+        self, ctx: Context, pending: tuple[Extent, Backlog] | None, part: str = _BACKLOG_PART
+    ) -> str | None:
         """Record a pending backlog, and return the id of this call's open erasure, or None.
 
         A retry reuses the first call's erasure, so it does not erase records that arrived after that call.
         """
         if self._backlogs.has_inbox and ctx.idempotency_key is not None:
-            earlier_request = await self._finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
+            earlier_request = await self._finder.find_request(ctx.tenant, self._bus.make_id(ctx, part))
             if earlier_request is not None:
                 earlier_id, _ = earlier_request
                 open_ids = {row.id for row in await self._views.list_holds_and_erasures(ctx.tenant, NOBODY)}

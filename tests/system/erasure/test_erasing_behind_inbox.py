@@ -143,12 +143,37 @@ def test_guarantee_7_erasure_covers_a_queued_record_that_updates_a_newer_memory(
     job = hold_up_inbox(stack)
     publish(stack, put_event("diet", "gone"), put_event("home", "gone"))
     erasure = http.delete("/people/ann").json()["id"]
-    for key in ("diet", "home", "work"):
-        http.post("/memories", json={"user": "ann", "key": key, "text": "later"}).raise_for_status()
+    diet = {"user": "ann", "key": "diet", "text": "later"}
+    assert http.post("/memories", json=diet).status_code == 503
     publish(stack, put_event("home", "has the erased text in its history"), put_event("work", "later still"))
     job.commit_transaction(60)
     until(lambda: http.get(f"/audit/erasures/{erasure}").json()["state"] != "hiding", pause=0.5)
     until(lambda: read_texts(http) == ["later still"], pause=0.5)
+    until(lambda: http.post("/memories", json=diet).status_code == 201, pause=0.5)
+
+
+def test_guarantee_7_deleting_a_session_covers_its_waiting_events_and_no_others(stack):
+    def click(session, kind):
+        data = {"user": "ann", "session": session, "type": kind}
+        return inbox_event(uuid.uuid4().hex, type="events.add.v1", tenant="local", data=data)
+
+    def read_types():
+        return sorted(event["type"] for event in http.get("/events?user=ann").json()["items"])
+
+    http = stack.gateway.http
+    http.post("/events", json={"user": "ann", "session": "cart", "type": "gone"}).raise_for_status()
+    job = hold_up_inbox(stack)
+    publish(
+        stack, click("cart", "gone"), click("unborn", "gone"), click("order", "stays"), memory_event("ann", "stays")
+    )
+    for session in ("cart", "unborn"):
+        assert http.delete(f"/sessions/{session}?user=ann", headers={"idempotency-key": "1"}).status_code == 204
+    publish(stack, click("cart", "later"))
+
+    job.abort_transaction(60)
+    until(lambda: read_types() == ["later", "stays"], pause=0.5)
+    until(lambda: "in progress" not in stack.run("retention", "status"))
+    assert (read_types(), read_texts(http)) == (["later", "stays"], ["stays"])
 
 
 def test_erasure_status_reports_waiting_for_the_inbox_and_then_for_a_hold(stack):
