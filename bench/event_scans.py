@@ -71,7 +71,9 @@ def _measure_on_kafka(stack: Stack, partitions: int, events: int, batch: int) ->
             exits.enter_context(stack.worker(role, f"{role}-{partitions}"))
         token = run_json("tokens", "create", "--tenant", "acme")["token"]
         memory = exits.enter_context(Memory(gateway.url, token=token, patience=_PATIENCE))
-        with Publisher(environ["MNEMOLOG_KAFKA"], tenant="acme", actor="agent/bench", topic_prefix=prefix) as publisher:
+        with Publisher(
+            environ["MNEMOLOG_KAFKA"], tenant="acme", actor="agent/bench", topic_prefix=prefix, inbox=False
+        ) as publisher:
             _fill(memory, publisher, events, batch)
         _compare_bytes(stack, memory, events)
         _measure_speed(memory, events, [gateway.pid, stack.redis.info()["process_id"]])

@@ -80,7 +80,7 @@ def main(arguments: list[str], lines: Iterable[str]) -> None:
     parser = argparse.ArgumentParser(description="A chat agent that remembers.")
     parser.add_argument("--server", default="http://127.0.0.1:8080", help="where memory is read")
     parser.add_argument("--publish", help="where turns go: the server (default), or Kafka's host:port")
-    parser.add_argument("--topic-prefix", default="", help="on Kafka, what stands before the topics' names")
+    parser.add_argument("--topic-prefix", help="on Kafka, what stands before the topics' names")
     parser.add_argument("--tenant", default="", help="on Kafka, for which tenant")
     parser.add_argument("--actor", default="", help="on Kafka, as which principal")
     parser.add_argument("--bearer", default="", help="a token from /oauth/token, for reading")

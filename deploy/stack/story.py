@@ -20,7 +20,7 @@ def tell_story(url: str, kafka: str, prefix: str = "") -> None:
     """Run the scenario on the stack that is configured in the environment. Raises MnemologError."""
 
     def connect(actor: str) -> Publisher:
-        return Publisher(kafka, tenant=_TENANT, actor=actor, topic_prefix=prefix, inbox=True)
+        return Publisher(kafka, tenant=_TENANT, actor=actor, topic_prefix=prefix)
 
     token = run_json("tokens", "create", "--tenant", _TENANT, "--role", "program", "--role", "admin")["token"]
     with Memory(url, token=token) as memory, connect("agent/shop") as shop, connect("agent/crm") as crm:

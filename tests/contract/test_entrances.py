@@ -235,14 +235,19 @@ def test_an_invalid_event_gets_the_same_error_everywhere(entrance, user, change,
 
 
 @pytest.mark.parametrize("entrance", ["http", "file", "kafka"], indirect=True)
-def test_old_event_time_without_a_created_field_logs_one_warning(entrance):
-    for dated, warnings in (({"created": LONG_AGO}, 0), ({}, 1)):
+def test_an_old_event_time_dates_data_that_has_no_date_and_a_retry_may_have_another_time(entrance):
+    memory = entrance.site.memory
+    for dated, year in (({"created": "2020-06-01T10:00:00Z"}, 2020), ({}, 2024)):
         user = str(uuid4())
-        events = [event | {"time": LONG_AGO} for event in make_events(entrance.site, user, **dated)]
-        assert entrance.send([*map(encode_structured, events)]).count("`time` is over an hour old") == warnings
+        events = make_events(entrance.site, user, **dated)
+        for time in (LONG_AGO, "2025-06-01T10:00:00Z"):
+            assert "reused" not in entrance.send([encode_structured(event | {"time": time}) for event in events])
 
-        assert read_texts(entrance.site.memory, user) == EACH_ONCE
-        assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
+        assert read_texts(memory, user) == EACH_ONCE
+        (conversation,) = memory.conversations(user=user)
+        messages = memory.conversation(conversation.name, user=user).messages()
+        stored = [*memory.list(user=user), *memory.events(user=user), *messages]
+        assert {item.created.year for item in stored} == {year}
 
 
 def test_publish_reports_an_event_for_another_tenant_and_continues(server, tmp_path, capsys):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 from mnemolog.domain.aggregates.message import AddMessage, AddMessages
@@ -19,12 +20,22 @@ _MAX_CREDENTIALS = 10_000
 def ignores_source(command: Command) -> bool:
     """Return whether this command's id must be independent of the event's `source`.
 
-    This applies to messages, so that a reply can find a question sent from another source. It also applies to a space
-    without a deduplication key, which is routed by command id, so that retries reach the same sequencer.
+    This applies to messages, so that a reply can find a question sent from another source; `hash_source` tells their
+    sources apart instead. It also applies to a space without a deduplication key, which is routed by command id, so
+    that retries reach the same sequencer.
     """
     if isinstance(command, CreateSpace):
         return command.parts[0].deduplication_key is None
     return isinstance(command, AddMessage | AddMessages)
+
+
+def hash_source(actor: str, source: str) -> str:
+    """Return the value of the header `codec.SOURCE_HASH`, or "" for our own publishers, which match every source."""
+    return (
+        ""
+        if source in {"", OWN_SOURCE}
+        else hashlib.sha256(f"{actor}\0{source}".encode(errors="replace")).hexdigest()[:16]
+    )
 
 
 class SecondSources:

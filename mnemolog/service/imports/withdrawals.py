@@ -54,7 +54,8 @@ class WithdrawalFinder:
         rows = await read_answers(self._ports, self._tenant, question)
         said_at = from_text(answer.created)
         # `said` is an imported message's original time, as opposed to when it was stored.
-        return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
+        imported = (row for row in rows if "said" in row and not row.get("delayed"))
+        return [row for row in imported if row["said"] < said_at and not row.get("withdrawn")]
 
     async def _is_imported(self, undo: str, stored: MessageRow) -> bool:
         """Return whether an undo was imported.

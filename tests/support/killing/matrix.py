@@ -59,7 +59,9 @@ def offsets(deployment: Deployment, load: Load) -> float:
     target = {"agent": "assistant", "invoker": neighbour, "group": "g"}
     message = {"target": target, "parts": [{"role": "SYSTEM", "content": "hi"}]}
     erased_by = now()
-    with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
+    with Publisher(
+        cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix, inbox=False
+    ) as publisher:
         decided = publisher.outcome(publisher.publish("message.add-message.v1", message), TIMEOUT).position.offset
     asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition: decided}))
     routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()

@@ -62,7 +62,7 @@ class SigningSite:
 
     def publisher(self, **options: Any) -> Publisher:
         """Return a publisher that writes directly to the topics."""
-        return Publisher(self.cluster.servers, topic_prefix=self.cluster.prefix, **options)
+        return Publisher(self.cluster.servers, topic_prefix=self.cluster.prefix, inbox=False, **options)
 
     def stop(self) -> None:
         self.gateway.stop()

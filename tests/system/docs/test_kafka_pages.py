@@ -166,7 +166,7 @@ def describe_turn(memory, user):
 
 def move_to_kafka(site):
     """Return the changes that the manual prescribes for moving a program from a folder to Kafka."""
-    memory, publisher = Page("pipeline/publish.md").take("inbox=True", site.address).code.splitlines()
+    memory, publisher = Page("pipeline/publish.md").take('Publisher("localhost', site.address).code.splitlines()
     return {'memory = Memory("./memory")': memory, "publisher = memory.publisher()": publisher}
 
 
@@ -212,7 +212,7 @@ def test_retention_sweep_writes_a_tombstone_for_each_erased_fact(site, terminal)
 
 def test_examples_on_the_publishing_page_work(site, terminal):
     with Page("guide/published-turns.md") as page:
-        terminal.run(page.take("inbox=True", site.address))
+        terminal.run(page.take('Publisher("localhost', site.address))
         terminal.run(page.take("memory.given"))
         publish_whole_turn(terminal)
         assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]

@@ -42,7 +42,9 @@ def test_a_memory_is_found_with_each_stores_own_client(kafka, redis, tmp_path, m
         command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all", "--data", tmp_path / "worker"]
         stopping.callback(stopping.enter_context(subprocess.Popen(command)).terminate)
 
-        with Publisher(cluster.servers, tenant="acme", actor="agent/shop", topic_prefix=cluster.prefix) as publisher:
+        with Publisher(
+            cluster.servers, tenant="acme", actor="agent/shop", topic_prefix=cluster.prefix, inbox=False
+        ) as publisher:
             receipt = publisher.publish("memories.add.v1", {"user": "ann", "text": "Likes tea."})
             (fact,) = publisher.outcome(receipt, timeout=240).result.facts
 

@@ -161,7 +161,9 @@ def test_guarantee_5_none_of_200_reads_after_wait_visible_is_stale(deployment, t
     cluster, users = deployment.cluster, [f"user-{number}" for number in range(20)]
 
     with (
-        Publisher(cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix) as publisher,
+        Publisher(
+            cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix, inbox=False
+        ) as publisher,
         Memory(deployment.one.url, token=token) as one,
         Memory(deployment.other.url, token=token) as other,
         ThreadPoolExecutor(len(users)) as pool,
@@ -193,7 +195,9 @@ async def test_tasks_publish_to_kafka_in_order_and_read_their_writes(deployment,
     events = [MemoryEvent(user="ann", key="count", text=str(number), expected=number) for number in range(40)]
 
     async with (
-        AsyncPublisher(cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix) as publisher,
+        AsyncPublisher(
+            cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix, inbox=False
+        ) as publisher,
         AsyncMemory(deployment.other.url, token=token) as memory,
     ):
         receipts = await asyncio.gather(*map(publisher.publish, events))

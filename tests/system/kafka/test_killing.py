@@ -54,7 +54,9 @@ def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_d
 
 def test_published_messages_are_embedded_without_waiting_for_a_search(deployment: Deployment) -> None:
     cluster = deployment.cluster
-    with Publisher(cluster.servers, tenant="shops", actor="agent/shop", topic_prefix=cluster.prefix) as publisher:
+    with Publisher(
+        cluster.servers, tenant="shops", actor="agent/shop", topic_prefix=cluster.prefix, inbox=False
+    ) as publisher:
         for number in range(80):
             message = {"role": "user", "text": f"Parcel {number} has arrived."}
             publisher.publish(TurnEvent(agent="shop", user="ann", conversation="chat", messages=[message]))

@@ -472,7 +472,7 @@ async def test_a_sequencer_also_needs_its_transaction_coordinator(site, monkeypa
 
 def test_guarantee_7_an_erasure_covers_data_that_the_replaced_broker_never_saw(site, monkeypatch, capsys, tmp_path):
     """The data is acknowledged but not decided yet, so the views cannot expose the old end. This test runs last."""
-    options = {"tenant": "local", "actor": "agent/shop", "topic_prefix": site.cluster.prefix}
+    options = {"tenant": "local", "actor": "agent/shop", "topic_prefix": site.cluster.prefix, "inbox": False}
     with Publisher(site.healthy.servers, **options) as publisher:
         publisher.publish(MemoryEvent(user="ann", text="undecided tea"))
     site.stack.start("worker", "all")

@@ -25,8 +25,10 @@ pytestmark = pytest.mark.system
 BODY = {"output": "A search result. " * 200}
 
 
-def connect(cluster, **options):
-    return Publisher(cluster.servers, tenant="local", actor="agent/backfill", topic_prefix=cluster.prefix, **options)
+def connect(cluster, *, inbox=False, **options):
+    return Publisher(
+        cluster.servers, tenant="local", actor="agent/backfill", topic_prefix=cluster.prefix, inbox=inbox, **options
+    )
 
 
 def publish_backfill(publisher, batches, users=20):

@@ -81,7 +81,9 @@ class TwoBrokers(ExitStack):
         }
 
     def open_publisher(self, **options):
-        return Publisher(self.victim.servers, tenant="acme", actor="agent/shop", topic_prefix=self.prefix, **options)
+        return Publisher(
+            self.victim.servers, tenant="acme", actor="agent/shop", topic_prefix=self.prefix, inbox=False, **options
+        )
 
     def answer(self, receipt):
         """Wait until a command is stored, and write its outcome."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from mnemolog import Memory, MemoryEvent, TurnEvent
+from mnemolog import Memory, MemoryEvent, SessionEvent, TurnEvent
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.producers import Publisher, Receipt
@@ -20,6 +20,7 @@ from tests.support.brokers import Kafka
 from tests.support.publishing import InSession, InSpace
 from tests.support.sdk.servers import Embedded
 from tests.support.system.deciding import Deciding
+from tests.support.system.routers import forward
 
 pytestmark = pytest.mark.system
 WAIT = 120.0
@@ -28,18 +29,23 @@ _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z")
 _HASH = re.compile(r"[0-9a-f]{64}")
 _UNLIKE = {"source", "ce_time"}
+_UNLIKE_FIELDS = {"fingerprint", "created", "delayed"}
+"""A fingerprint is salted, and the inbox adds the other fields on a slow machine."""
 
 
 class Script:
     """An agent's sequence of commands. `commands` lists their ids in order."""
 
-    def __init__(self, agent: Publisher) -> None:
+    def __init__(self, agent: Publisher, route: Callable[[], None] = lambda: None) -> None:
         self.agent = agent
+        self._route = route
         self.commands: list[str] = []
         self.told: list[str] = []
 
     def done(self, receipt: Receipt) -> Outcome:
         """Wait for an outcome."""
+        self.agent.flush()
+        self._route()
         outcome = self.agent.outcome(receipt, WAIT)
         self.commands.append(receipt.command)
         kind = "accepted" if isinstance(outcome.result, Accepted) else str(outcome.result.reason)
@@ -73,6 +79,8 @@ class Script:
         done(agent.update_events(**inside, changes=[change]))
         done(agent.update_events(**inside, changes=[change]))
         done(agent.delete_event(**inside, sequence=1))
+        done(agent.complete_extraction(**inside))
+        done(agent.publish([SessionEvent(user=USER, session="order", type=kind) for kind in ("paid", "sent")]))
         owner = {"agent": "bot", "user": "user-é"}
         memory = self.made(agent.publish(MemoryEvent(**owner, text="likes tea", metadata={"z": [1.5, {}]})))
         done(agent.update_memory(memory_id=memory, content="likes green tea", metadata=None))
@@ -100,7 +108,10 @@ def normalize_facts(facts: Sequence[FactRecord], commands: Sequence[str]) -> lis
     texts = []
     for fact in ours:
         headers = {name: text for name, text in fact.headers.items() if name not in _UNLIKE}
-        text = json.dumps([fact.key, sorted(headers.items()), json.loads(fact.value or b"")], ensure_ascii=False)
+        value = json.loads(fact.value or b"")
+        if isinstance(body := value.get("body"), dict):
+            value["body"] = {name: body[name] for name in body.keys() - _UNLIKE_FIELDS}
+        text = json.dumps([fact.key, sorted(headers.items()), value], ensure_ascii=False, sort_keys=True)
         texts.append(_HASH.sub("hash", _TIME.sub("time", _UUID.sub(numbered, text))))
     return texts
 
@@ -136,16 +147,21 @@ async def _facts(folder: FolderFiles) -> list[FactRecord]:
         await log.close()
 
 
+@pytest.mark.parametrize("inbox", [False, None], ids=["direct", "default"])
 def test_same_script_produces_the_same_facts_on_every_transport(
-    over_http: tuple[Script, list[FactRecord]], on_folder: tuple[Script, list[FactRecord]], kafka: Kafka, tmp_path: Path
+    over_http: tuple[Script, list[FactRecord]],
+    on_folder: tuple[Script, list[FactRecord]],
+    kafka: Kafka,
+    tmp_path: Path,
+    inbox: bool | None,
 ) -> None:
     """Compares all headers, bodies and outcomes, including erasures, rejections and retries."""
     here, here_facts = over_http
     cluster = replace(kafka.topics(), poll=0.02, fetch_wait=20)
-    options = {"tenant": "local", "actor": "anonymous", "topic_prefix": cluster.prefix}
+    options = {"tenant": "local", "actor": "anonymous", "topic_prefix": cluster.prefix, "inbox": inbox}
     with Deciding(cluster, tmp_path) as deciding:
         with Publisher(cluster.servers, **options) as agent:
-            there = Script(agent)
+            there = Script(agent, route=lambda: asyncio.run(forward(cluster)) if inbox is None else None)
             there.run()
         there_facts = deciding.facts()
     assert here.told == there.told

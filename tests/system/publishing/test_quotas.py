@@ -38,8 +38,10 @@ def set_quota(servers, client_id, bytes_per_second, name="producer_byte_rate"):
         assert response.read(18)[16:] == bytes(2), "the broker returned an error code"
 
 
-def connect(cluster, **options):
-    return AsyncPublisher(cluster.servers, tenant="acme", actor="agent/shop", topic_prefix=cluster.prefix, **options)
+def connect(cluster, *, inbox=False, **options):
+    return AsyncPublisher(
+        cluster.servers, tenant="acme", actor="agent/shop", topic_prefix=cluster.prefix, inbox=inbox, **options
+    )
 
 
 @pytest.fixture

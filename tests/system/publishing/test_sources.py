@@ -67,7 +67,7 @@ def test_republishing_events_from_a_file_is_idempotent_even_if_sources_share_ids
     assert "0 accepted, 2 repeated" in capsys.readouterr().out
 
 
-def test_event_ids_are_scoped_by_source_except_for_turns(tmp_path, caplog):
+def test_event_ids_are_scoped_by_source_but_a_reply_may_answer_another_source(tmp_path):
     events = [*EVENTS, make_event("4", "events.add-many.v1", session="order", events=[{"type": "paid"}] * 2)]
     others = [event | {"source": "agent/support"} for event in events]
     with serve_folder(tmp_path) as url:
@@ -75,10 +75,26 @@ def test_event_ids_are_scoped_by_source_except_for_turns(tmp_path, caplog):
         assert post(url, *events, *others) == ["stored"] * 8
         assert post(url, *events, *others) == ["repeated"] * 8
         assert post(url, make_event("1", "memories.add.v1", text="Likes coffee.")) == ["key-reused"]
-        assert "more than one source" not in caplog.text
 
         assert post(url, *(make_turn(name, "assistant", name, question="1") for name in "ab")) == ["stored"] * 2
-        assert caplog.text.count("more than one source") == 1
+
+
+def test_turns_of_two_sources_may_share_ids(tmp_path):
+    """The turns even have the same content. Each reply finds its own source's question."""
+    questions = [make_turn("1", "user", source) for source in ("shop", "support")]
+    replies = [make_turn("2", "assistant", source, question="1") for source in ("shop", "support")]
+    with serve_folder(tmp_path) as url, Memory(url) as memory:
+        assert post(url, *questions, *replies) == ["stored"] * 4
+        assert post(url, *questions, *replies) == ["repeated"] * 4
+        assert post(url, make_turn("1", "assistant", "shop")) == ["key-reused"]
+
+        chat = memory.conversation("chat", user="ann")
+        messages = sorted(chat.messages(), key=lambda message: message.number)
+        assert [reply.question for reply in messages[2:]] == [question.id for question in messages[:2]]
+
+        chat.delete()
+        assert post(url, *questions) == ["repeated"] * 2
+    assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
 
 
 def test_events_retried_after_an_upgrade_are_not_stored_again(tmp_path):

@@ -128,9 +128,9 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
     logs.append(roles.start("gateway", "serve", "--runtime", "kafka", "--no-auth", "--port", str(port)))
     given = roles.options("agent")
     names = {"tenant": "acme", "actor": "agent/x", "topic_prefix": roles.cluster.prefix}
-    with Publisher(roles.cluster.servers, **names, **roles.options("direct")) as direct:
+    with Publisher(roles.cluster.servers, **names, inbox=False, **roles.options("direct")) as direct:
         added = direct.outcome(direct.publish(MemoryEvent(agent="a", user="i", text="text 0")), 120)
-    with Publisher(roles.cluster.servers, **names, inbox=True, **given) as agent:
+    with Publisher(roles.cluster.servers, **names, **given) as agent:
         with pytest.raises(NotAllowed, match=r"memory\.commands"):
             agent.set_retention(memory_days=1)
         assert isinstance(added.result, Accepted)

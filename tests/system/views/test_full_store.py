@@ -137,7 +137,9 @@ def test_a_projector_that_stalls_below_the_limit_is_reported(site):
 
     cluster = site.stack.cluster
     messages = [{"role": "assistant", "text": secrets.token_hex(20_000)} for _ in range(95)]
-    with Publisher(cluster.servers, tenant="local", actor="agent/x", topic_prefix=cluster.prefix) as direct:
+    with Publisher(
+        cluster.servers, tenant="local", actor="agent/x", topic_prefix=cluster.prefix, inbox=False
+    ) as direct:
         direct.publish("conversations.add.v1", {"user": "bob", "conversation": "chat", "messages": messages})
 
     until(lambda: "Enlarge the store" in site.gateway.read_health().get("reasons", {}).get("writes", ""))

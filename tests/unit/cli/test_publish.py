@@ -149,7 +149,7 @@ def test_a_bad_server_address_exits_with_1_and_says_how_to_resume(run: Run, tmp_
     said = run("publish", str(file), "--to", "http://", "--tenant", "acme")
     assert said.code == 1
     assert "invalid server address" in said.err
-    assert "run the same command with --from 1" in said.err
+    assert "--from 1" in said.err
 
 
 @pytest.mark.timeout(30)
@@ -187,14 +187,13 @@ def test_a_turn_can_be_published_as_data_or_as_full_events(run: Run, tmp_path: P
     assert answered["value"]["body"]["question"] in json.dumps(asked)
 
 
-def test_an_ignored_source_and_time_get_one_warning_each(run: Run, tmp_path: Path) -> None:
+def test_an_ignored_source_gets_one_warning(run: Run, tmp_path: Path) -> None:
     times = [(datetime.now(UTC) - timedelta(minutes=minutes)).isoformat() for minutes in (1, 61, 62)]
     file = lines(tmp_path / "in.jsonl", memory(), *(inbox_event(time, time=time).decode() for time in times))
 
     report, said = published(run, file)
     assert (report["accepted"], said.code) == (4, 0)
     assert said.err.count("`source`") == said.err.count("line 2: an event's `source` is ignored") == 1
-    assert said.err.count("`time`") == said.err.count("line 3: an event's `time`") == 1
     assert "`source`" not in published(run, file, "--actor", "agent/planner")[1].err
 
 

@@ -175,7 +175,9 @@ def test_guarantee_2_a_publisher_ignores_the_outcome_in_an_aborted_transaction(c
         async with open_log(cluster) as log:
             await decide_twice(cluster, log, command)
 
-    with Publisher(cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix) as publisher:
+    with Publisher(
+        cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix, inbox=False
+    ) as publisher:
         receipt = publisher.publish(MemoryEvent(agent="bot", user="ann", text="likes tea"))
         receipt.placed()
         asyncio.run(decide(receipt.id))
@@ -297,7 +299,9 @@ def test_guarantee_3_a_publisher_gives_a_key_the_same_command_id_each_time(clust
 def test_guarantee_9_a_publisher_reports_a_command_that_the_broker_has_rejected(kafka):
     tiny = {"cleanup.policy": "delete", "message.timestamp.type": "LogAppendTime", "max.message.bytes": "500"}
     cluster = kafka.topics(1, {COMMANDS: tiny})
-    with Publisher(cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix) as publisher:
+    with Publisher(
+        cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix, inbox=False
+    ) as publisher:
         publisher.publish(MemoryEvent(agent="bot", user="ann", text=secrets.token_hex(2_000)))
         with pytest.raises(PublishError):
             publisher.flush()

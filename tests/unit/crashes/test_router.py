@@ -105,7 +105,7 @@ def test_guarantee_2_a_router_sends_only_the_missing_part_of_a_batch_that_was_pa
     asyncio.run(inbox.check(tmp_path))
 
 
-@pytest.mark.parametrize("step", ["admit_event", "encode"])
+@pytest.mark.parametrize("step", ["admit_record", "encode"])
 def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_router(inbox, step):
     fail = Mock(side_effect=RecursionError)
 
@@ -116,7 +116,7 @@ def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_rou
             return router.refused
 
     inbox.publish()
-    with patch("mnemolog.workers.inbox.router.admit_event", fail) if step == "admit_event" else nullcontext():
+    with patch("mnemolog.workers.inbox.router.admit_record", fail) if step == "admit_record" else nullcontext():
         assert asyncio.run(run()) == 3
 
 

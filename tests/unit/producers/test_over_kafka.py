@@ -9,7 +9,6 @@ from kafka import KafkaProducer, errors
 from kafka.future import Future
 
 from mnemolog import MemoryEvent
-from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.producers import Invalid, NotAllowed, TooLarge, Unavailable, over_kafka
 from mnemolog.producers.forking import PerProcess
@@ -245,7 +244,22 @@ def test_optional_headers_are_sent_only_with_the_commands_that_need_them(clients
     transport = connect((lambda headers, _: {"signature": headers["ce_id"]}) if header == "signature" else None)
     command = prepare_event(EVENT, None, "", TRACE if header == "traceparent" else "")
     if header == "published":
-        command = prepare_event(EraseOwner(target={"agent": "bot", "invoker": "ann"}), None, "", "")
+        command = prepare_event(
+            "conversations.add.v1",
+            {
+                "user": "ann",
+                "conversation": "c",
+                "messages": [
+                    {
+                        "role": "assistant",
+                        "text": "Hi.",
+                        "given": [{"id": "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c", "version": 1}],
+                    }
+                ],
+            },
+            "",
+            "",
+        )
     assert transport.can_buffer(command) == (header != "signature")
 
     values = {"traceparent": TRACE, "signature": transport.send(command).id, "published": "true"}

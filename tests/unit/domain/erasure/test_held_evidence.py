@@ -28,5 +28,6 @@ def test_guarantee_7_only_deleting_shared_data_during_a_hold_in_its_tenant_endan
     before, after = (given(commands.add_memory(invoker=invoker)) for _ in range(2))
     if holder:
         assert before.when(commands.hold_person(slot=list_hold_slots("acme", 1)[0]), tenant=holder).facts
-    facts = after.when(change(after.id("memory"))).facts
-    assert endangers_evidence(before.state, facts, 0, 1) == endangers
+    command = change(after.id("memory"))
+    facts = after.when(command).facts
+    assert endangers_evidence(before.state, command, facts, 0, 1) == endangers
