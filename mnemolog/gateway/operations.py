@@ -37,6 +37,7 @@ class Operation:
        same body.
     4. `media` gives a schema and an example for each media type, if the body is not plain JSON.
     5. `description` adds detail to `summary`, as paragraphs and lists with `code`.
+    6. A route that `is_strict` refuses every unknown parameter and field. The SDKs' routes are lenient.
     """
 
     method: str
@@ -57,6 +58,7 @@ class Operation:
     answer: type | None = None
     parameters: tuple[Parameter, ...] = ()
     errors: tuple[int, ...] = ()
+    is_strict: bool = False
 
 
 def int_schema(least: int, most: int | None = None, default: int | None = None) -> dict[str, Any]:

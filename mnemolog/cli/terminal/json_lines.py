@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Any, NamedTuple
 
-from mnemolog.domain.chat.model_apis.results import RESULT_FIELDS
-from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.events.json_input import parse_input
 from mnemolog.domain.text.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.numbers import InexactNumber
 
 _COMMENT_PREFIXES = ("#", "//", "```")
 _SPREADSHEET_LINE = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')
@@ -69,7 +69,9 @@ def _parse_line(number: int, line: str) -> Document:
         text = check_line(line, number, remedy=_ENCODING_REMEDY).strip()
         if match := _SPREADSHEET_LINE.fullmatch(text):
             text = match[1].replace('""', '"')
-        return Document(number, canonical_json.loads(text.rstrip(","), repair_under=RESULT_FIELDS))
+        return Document(number, parse_input(text.rstrip(","))[0])
+    except InexactNumber as error:
+        return Document(number, why=str(error))
     except Malformed as error:
         return Document(number, why=str(error).replace(f"line {number} is", "the line is", 1))
     except json.JSONDecodeError as error:
@@ -107,7 +109,7 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     try:
         text = "\n".join(check_line(line, number, remedy=_ENCODING_REMEDY) for number, line in numbered)
         values = list(_parse_values(text))
-    except Malformed as error:
+    except (Malformed, InexactNumber) as error:
         yield Document(numbered[0][0], why=f"{error}; the whole file was skipped")
         return
     except json.JSONDecodeError as error:
@@ -142,7 +144,7 @@ def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
 
         # The standard decoder only finds the value's end. Parsing it again applies our stricter rules.
         _, end = _DECODER.raw_decode(text, position)
-        yield position, canonical_json.loads(text[position:end], repair_under=RESULT_FIELDS)
+        yield position, parse_input(text[position:end])[0]
         position = end
     if in_array:
         message = "Unterminated array"

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from mnemolog.client.importer.fields import EXPIRY_FIELDS, MORE_USER_FIELDS, TEXT_FIELDS, USER_FIELDS
 from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
+from mnemolog.domain.values.numbers import parse_or_keep
 
 _MEMORY_FIELDS = ("memory", "fact", "note")
 _ANSWER_FIELDS = ("answer", "answers")
@@ -138,5 +139,5 @@ def parse_row(cells: Sequence[Cell]) -> dict[str, Any]:
         row["time"] = f"{row.pop('date')} {row['time']}"
     for name in row.keys() & {"metadata", "categories", "tags"}:
         with suppress(ValueError, RecursionError):
-            row[name] = json.loads(row[name])
+            row[name] = json.loads(row[name], parse_float=parse_or_keep)
     return row

@@ -140,3 +140,18 @@ def test_a_terminal_without_utf_8_gets_replacement_characters_but_json_stays_utf
 def test_a_token_may_begin_with_a_dash(token: str) -> None:
     given = normalize_arguments(["undo", "--of", "x", f"--token={token}"], ["undo"])
     assert parser(given).parse_args(given).token == token
+
+
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        ("events --count", ""),
+        ("retention set --message-days 1 --type debug", ""),
+        ("events --untl today", "--until?\n"),
+        ("events --filter {}", "--where?\n"),
+    ],
+)
+def test_only_a_related_option_is_suggested(capsys, command, advice):
+    with pytest.raises(SystemExit):
+        main(command.split())
+    assert capsys.readouterr().err.partition("did you mean ")[2] == advice

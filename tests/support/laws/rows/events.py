@@ -13,7 +13,7 @@ def update_event(story, thing):
 
 def delete_event(story, thing):
     session, event = _need_event(story, thing)
-    story.send_twice(lambda: session.delete_event(event.sequence))
+    story.send_twice(lambda: session.delete_event(event.sequence, expected=event.updated))
     _expect_erased(story, thing)
 
 

@@ -38,6 +38,11 @@ def admit(value, headers=None, rules=None):
         (b"[%s]" % inbox_event("zora"), "malformed: the value must be one CloudEvent"),
         (inbox_event("zora", tenant=None), "malformed: tenant"),
         (inbox_event(" "), "malformed: id"),
+        (inbox_event("1", data={"zora": 0.5}).replace(b"0.5", b"1.000000000000000001"), "malformed: a number cannot"),
+        (
+            inbox_event("1", type="memories.add.v1", data={"user": "zora", "text": "a", "created": "2024-05-16T10:00"}),
+            "malformed: data.created",
+        ),
         (inbox_event("1", source="operator/zora"), "malformed: source"),
         (inbox_event("1", type="zora"), "malformed: type"),
         (inbox_event("1", data={"zora": 1}), "malformed: data"),

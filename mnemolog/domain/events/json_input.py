@@ -1,0 +1,78 @@
+"""Parse the JSON of a request or a published event, so that each number is stored exactly or refused.
+
+1. Only entry points use this. Stored commands are parsed with `canonical_json`, so they decide as they always have.
+2. Tool results and a model's replies are never refused, because the tool or the model has already run. In them, a
+   number that would be rounded becomes a string, and invalid text is repaired.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Literal
+
+from mnemolog.domain.chat.bookkeeping import API_KEYS
+from mnemolog.domain.chat.model_apis.results import RESULT_FIELDS
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.numbers import InexactNumber, parse_exact, parse_or_keep
+
+_Place = Literal["request", "message", "metadata", "caller's", "model's"]
+_PLACES: dict[_Place, tuple[dict[str, _Place], _Place]] = {
+    "request": (
+        {
+            "body": "caller's",
+            "metadata": "caller's",
+            "where": "caller's",
+            "messages": "message",
+            "answer": "message",
+            "results": "model's",
+            "arguments": "model's",
+        },
+        "request",
+    ),
+    "message": ({"metadata": "metadata", "body": "caller's"}, "model's"),
+    "metadata": (dict.fromkeys(API_KEYS, "model's"), "caller's"),
+    "caller's": ({}, "caller's"),
+    "model's": ({}, "model's"),
+}
+"""For an object in each place, the places of certain keys, and the place of any other key."""
+
+
+class _Inexact(str):
+    """The text of a number that would be rounded."""
+
+    __slots__ = ()
+
+
+def parse_input(raw: bytes | str) -> tuple[Any, int]:
+    """Return a document and its depth, like `canonical_json.loads_with_depth`. Raises ValueError or InexactNumber."""
+    return canonical_json.loads_with_depth(raw, repair_under=RESULT_FIELDS, decode=_decode)
+
+
+def _decode(content: str) -> Any:
+    try:
+        return _EXACT.decode(content)
+    except InexactNumber:  # This is rare, so only now find out where such numbers are.
+        return _settle(_MARKING.decode(content), "request")
+
+
+def _mark_inexact(text: str) -> float | _Inexact:
+    value = parse_or_keep(text)
+    return _Inexact(value) if isinstance(value, str) else value
+
+
+def _settle(value: Any, place: _Place) -> Any:
+    """Turn the marked numbers into strings. Raises InexactNumber for one that is not a model's or a tool's."""
+    if isinstance(value, list):
+        return [_settle(item, place) for item in value]
+    if isinstance(value, dict):
+        by_key, otherwise = _PLACES[place]
+        return {key: _settle(inner, by_key.get(key, otherwise)) for key, inner in value.items()}
+    if not isinstance(value, _Inexact):
+        return value
+    if place != "model's":
+        raise InexactNumber
+    return str(value)
+
+
+_EXACT = json.JSONDecoder(parse_constant=canonical_json.refuse_constant, parse_float=parse_exact)
+_MARKING = json.JSONDecoder(parse_constant=canonical_json.refuse_constant, parse_float=_mark_inexact)

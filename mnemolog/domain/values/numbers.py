@@ -1,0 +1,46 @@
+"""Tell whether a JSON number survives being stored. Integers always do, and other numbers are stored as doubles."""
+
+from __future__ import annotations
+
+import math
+from decimal import ROUND_HALF_DOWN, ROUND_HALF_UP, Context, Decimal
+
+_SAFE_CHARACTERS = 16
+"""A double reproduces any 15 digits, so this many characters with a point and no exponent need no check."""
+_MOST_DIGITS = 767
+"""No double has more significant digits."""
+
+
+class InexactNumber(ValueError):
+    """A number that would be rounded. The message does not quote it, because dead letters survive erasure."""
+
+    def __init__(self) -> None:
+        super().__init__("a number cannot be stored exactly as a 64-bit float; send it as a string")
+
+
+def parse_or_keep(text: str) -> float | str:
+    """Parse a JSON number with a fraction or exponent. Return the text unless a double reproduces all its digits.
+
+    For example, 0.10000000000000001 is how some languages print 0.1, but 1.000000000000000001 would become 1.0.
+    """
+    value = float(text)
+    if (len(text) <= _SAFE_CHARACTERS and "e" not in text.lower()) or repr(value) == text:
+        return value
+    digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
+    if not digits:
+        return value
+    if not value or math.isinf(value) or len(digits) > _MOST_DIGITS:
+        return text
+
+    # Languages differ in how they round a tie, and the shortest form is not always the nearest one.
+    contexts = (Context(len(digits), rounding) for rounding in (ROUND_HALF_UP, ROUND_HALF_DOWN))
+    spellings = (Decimal(repr(value)), *(context.create_decimal_from_float(value) for context in contexts))
+    return value if Decimal(text) in spellings else text
+
+
+def parse_exact(text: str) -> float:
+    """Parse a number like `parse_or_keep`. Raises InexactNumber instead of keeping the text."""
+    value = parse_or_keep(text)
+    if isinstance(value, str):
+        raise InexactNumber
+    return value
