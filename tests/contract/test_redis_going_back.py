@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Drop, Put
-from mnemolog.projections.redis_store import store
+from mnemolog.projections.redis_store import address_watch, store
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.earlier_releases import ABANDONED_SECONDS, AbandonedViews, EarlierViews
 from mnemolog.projections.redis_store.store import RedisStore
@@ -29,6 +29,7 @@ def at(offset):
 @pytest.fixture
 def start_redis(request, monkeypatch):
     monkeypatch.setattr(store, "_CATCH_UP_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr(address_watch, "_HANDOVER_SECONDS", 0)
 
     def start(*settings, port=0):
         server = RedisServer("--appendonly", "no", *settings, port=port)
