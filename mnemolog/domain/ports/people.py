@@ -72,10 +72,11 @@ class CredentialOf(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """A legal hold: its reason, and when it was placed (µs)."""
+    """A legal hold: its first reason, when it was placed (µs), and the reasons of all holds since then."""
 
     reason: str | None
     created: int
+    reasons: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from mnemolog.domain.copies.export_format import ExportedMemory, ExportedMessage
-from mnemolog.domain.ports.queries import MemoryRow, date_memory
+from mnemolog.domain.ports.queries import MemoryRow, date_memory, make_state
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.imports.ids import get_fingerprint
-from mnemolog.service.verdicts import make_state
 
 
 def select_retracted(new: ExportedMemory, stored: Iterable[MemoryRow]) -> list[MemoryRow]:

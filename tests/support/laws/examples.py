@@ -33,6 +33,15 @@ EXAMPLES = {
     "a late retry brings no expired rule back": "a=shared; b=memories expire; c=retry@a",
     "a late reply keeps its place without its question": "a=said; b=said; c=said; d=regenerate@b; e=delete question@b",
     "so does a moved reply": "a=published; b=learned; c=move; d=erase word@b",
+    "a pin outlasts a neighbouring message": "a=learned; b=pin@a; c=delete answer@a; d=learn",
+    "so does metadata": "a=learned; b=tag@a; c=delete answer@a; d=learn",
+    "so does a corrected text": "a=learned; b=reword@a; c=delete answer@a; d=learn",
+    "so does an unpinned wish": "a=wished; b=unpin@a; c=delete answer@a; d=learn",
+    "metadata does not shield a planted memory": "a=noted in chat; b=tag@a; c=undo chat@a; d=reverse undo",
+    "an undone fact is forgotten": "a=learned; b=ask to forget@a; c=undo chat@a; d=delete question@b; e=reverse undo",
+    "an undone fact stays outdated": "a=learned; b=correct@a; c=undo chat@a; d=delete memory@b; e=reverse undo",
+    "an undone copy goes with its memory": "a=learned; b=say again@a; c=undo chat@a; d=delete memory@a; e=reverse undo",
+    "a filter outlasts its source": "a=marked; b=messages expire",
     # Passing time
     "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=reuse key after days",
     "a synced chat outlives the policy": "a=said; b=begin history; c=month passes with policy; d=continue history",
@@ -45,6 +54,7 @@ EXAMPLES = {
     "an erasure before a sweep still withdraws it": (
         "a=written; b=said; c=begin reply; d=delete memory@a; e=month passes with policy; f=publish reply"
     ),
+    "an undo withdraws it too": "a=written; b=begin reply; c=undo memory@a; d=publish reply",
     # Tools
     "a late retry pays nothing": "a=paid by run; b=regenerate@a; c=retry@a",
     "a call waits through round trips": "a=waiting; b=said; c=undo and reverse@a; d=move; e=approve@a",

@@ -25,7 +25,7 @@ from mnemolog.service.audit.change_feed import LogChanges
 from tests.support.audit.follower import Follower
 from tests.support.waiting import is_empty, until
 
-SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "private"}
+SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "*,private"}
 
 
 class Store(ExitStack):
@@ -127,8 +127,8 @@ class FolderStore(Store):
         feed = LogChanges(lambda: nullcontext(self._log), self._views)
         try:
             page = self.wait(feed.poll(ChangeFilter(LOCAL), cursor, 1_000))
-        except StartAgain:
-            return {"error": {"reason": "start-again"}}
+        except StartAgain as error:
+            return {"reason": "start-again", "detail": str(error)}
         return {"entries": page.entries, "latest": page.after}
 
     def _open(self) -> None:

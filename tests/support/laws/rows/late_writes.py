@@ -1,6 +1,9 @@
 """Actions whose effects appear days or months later: key reuse, late replies and long chats. See `world.py`."""
 
+import math
+
 from mnemolog import TurnEvent
+from mnemolog.domain.aggregates.undo import is_abandonment
 from tests.support.laws.oracle import View
 from tests.support.laws.story import EVERYTHING, need
 from tests.support.neighbours import find_neighbour
@@ -45,14 +48,31 @@ def begin_reply(story):
 
 
 def publish_reply(story):
-    """Publish the pending reply. It must be kept unless one of its sources was erased."""
+    """Publish the pending reply. It must be kept unless one of its sources was erased or undone."""
     need(story.given and "move" not in story.rows.values())  # An import assigns new ids.
     thing = story.add_thing(chat=f"late {story.label}")
     messages = [{"role": "user", "text": thing.text}, {"role": "assistant", "text": thing.answer}]
     story.publish(TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages, given=story.given))
 
-    if story.list_missing_sources() - story.expired_ids:
+    if story.list_missing_sources() - story.expired_ids or story.list_undone_sources() or _has_undone_memory(story):
         story.expect.never(thing.reply, View.MODELS)
     else:
         story.expect.has(thing.reply, View.MESSAGES)
     story.given = []
+
+
+def _has_undone_memory(story):
+    """Return whether an undo has taken back a memory that the pending reply was given, and not restored it."""
+    versions = {item.id: item.version for item in story.given}
+    for row in story.me.export()["memories"]:
+        undo, is_undone = None, False
+        for number, change in enumerate(row.get("history", ()), 1):
+            if number + change.get("base", 0) <= versions.get(row["id"], math.inf):
+                continue
+            if change["change"] == "restored":
+                undo, is_undone = None if is_undone else undo, False
+            else:
+                undo, is_undone = change.get("undo") or undo, is_undone or change.get("why") == "undone"
+        if undo and not is_abandonment(undo):
+            return True
+    return False

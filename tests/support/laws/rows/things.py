@@ -101,12 +101,12 @@ def wished(story):
 
 
 def confided(story):
-    """Tag a message with a metadata key that `learn_metadata` copies to its memories."""
+    """Tag a message with a metadata key that `learn_metadata` names, which keeps its memories apart from repeats."""
     _teach_in_private(story, "private")
 
 
 def marked(story):
-    """Tag a message with a metadata key that is not copied to its memories."""
+    """Tag a message with a metadata key that is copied to its memories by default."""
     _teach_in_private(story, "sensitive")
 
 

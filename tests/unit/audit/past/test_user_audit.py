@@ -172,7 +172,7 @@ def test_every_event_is_listed_as_erased_at_each_step_of_its_erasure():
     assert set(counts) == {(0, 3)}
 
 
-def test_only_a_full_scan_finds_an_event_that_was_reassigned_to_another_user():
+def test_a_replay_finds_an_event_that_was_reassigned_to_another_user():
     shop = Shop()
     shop.say(append_events(shop.space, shop.foreign, event("w-visit", kind="human", by="cy")))
     before = to_text(shop.now + 500)
@@ -181,7 +181,7 @@ def test_only_a_full_scan_finds_an_event_that_was_reassigned_to_another_user():
     to_bob = commands.change(4, "w-taken", emitter={"type": "user", "id": "bob"})
     shop.say(commands.update_events(shop.space, shop.foreign, to_bob))
     assert find_words(replay(shop, "cy", before)) == {"visit"}
-    assert not replay_by_views(shop, "cy", before).events
+    assert find_words(replay_by_views(shop, "cy", before)) == {"visit"}
 
 
 def test_guarantee_7_a_replay_hides_data_that_is_erased_between_its_two_passes():

@@ -290,10 +290,10 @@ def test_a_fulfilled_request_to_forget_is_never_shown_to_a_model(memory, person,
     assert [("chess" in str(found), "Alder" in str(found)) for found in asyncio.run(read())] == [(True, False)] * 5
 
 
-def test_an_edit_copies_only_the_configured_keys_even_without_learning(tmp_path):
+def test_an_edit_copies_all_or_the_configured_keys_even_without_learning(tmp_path):
     settings = {"learn_metadata": "private, project"}
     with Memory(tmp_path, model="hashing") as plain, Memory(tmp_path, model="hashing", settings=settings) as copying:
-        for memory, copied in [(plain, {}), (copying, {"private": True})]:
+        for memory, copied in [(plain, {"private": True, "trace": 1}), (copying, {"private": True})]:
             person = memory.for_user("ann")
             question, _ = take_turn(person, "home", "I live.", metadata={"private": True, "project": "a", "trace": 1})
             edit, _ = take_turn(person, "home", ADDRESS, edits=question.id, metadata={"project": "b"})
