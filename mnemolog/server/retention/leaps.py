@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from mnemolog.domain.ports.checkpoints import read_last_record
 from mnemolog.domain.ports.storage import Log
@@ -17,6 +18,10 @@ from mnemolog.settings.nightly import LastRunFile
 
 _log = logging.getLogger(__name__)
 ReadLogTime = Callable[[], Awaitable[int | None]]
+
+
+class _OwnLog(Log, Protocol):
+    async def close(self) -> None: ...
 
 
 class LeapGuard:
@@ -50,7 +55,7 @@ class LeapGuard:
         return False
 
 
-async def read_log_time(open_log: Callable[[], Log], partitions: int) -> int | None:
+async def read_log_time(open_log: Callable[[], _OwnLog], partitions: int) -> int | None:
     """Return the time of the newest fact (µs), or None if there is none. Raises Unavailable."""
     log = open_log()
     try:
