@@ -87,6 +87,19 @@ def test_the_link_printed_at_first_start_gives_full_access(tab, tmp_path):
         assert re.match(r"\d\d:\d\d", tab.until("document.querySelector('.track .day')?.innerText"))
 
 
+@pytest.mark.parametrize(("role", "chip"), [("reader", "Can only read"), ("appender", "Can only read and add")])
+def test_a_limited_token_is_only_offered_what_it_may_do(tab, house, memory, role, chip):
+    memory.add("Likes rooibos.", user=role)
+    sign_in(tab, house.token(role, user=role))
+    tab.see(chip)
+    tab.click("Likes rooibos.", "[role=option]")
+    tab.see("History")
+
+    buttons = tab.eval("[...document.querySelectorAll('button')].map((button) => button.innerText)")
+    offered = {"Add memory…", "Correct…", "Retire", "Erase…", "Forget one thing…", "Export"}.intersection(buttons)
+    assert offered == ({"Export"} if role == "reader" else {"Export", "Add memory…"})
+
+
 def test_user_can_add_edit_retire_and_restore_a_memory(tab, house, memory):
     memory.conversation("hello", user="ada").add("user", "Hello")
     sign_in(tab, house.token(user="ada"))

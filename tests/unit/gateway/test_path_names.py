@@ -42,8 +42,29 @@ def test_guarantee_7_a_request_never_reaches_another_name_or_route(server, monke
     monkeypatch.setattr(Services, "start", start)
     for name in list_confusing_names(prefix):
         for encoding, encode in ENCODINGS.items():
-            for headers in ({}, {NAME_HEADER: encode(name)}):
+            for query, headers in ((f"?user={encode(name)}", {}), ("", {NAME_HEADER: encode(name)})):
                 calls.clear()
-                url = f"http://localhost{prefix}{encode(name)}{suffix}"
-                server.send(route.method, url, headers=headers, json={} if route.has_body else None)
+                url = f"http://localhost{prefix}{encode(name)}{suffix}{query if field == 'user' else ''}"
+                server.send(route.method, url, headers=headers, auth=None, json={} if route.has_body else None)
                 assert calls == [(operation, name)], (encoding, headers)
+
+
+@pytest.mark.parametrize("operation", [name for name, route in NAMED_ROUTES.items() if "{user}" in route.path])
+@pytest.mark.parametrize(("query", "hints"), [("", ["Mnemolog-Name: NAME", "?user=NAME"]), ("?user=/lea", ["proxy"])])
+def test_guarantee_7_a_users_name_must_be_repeated_unchanged(server, operation, query, hints):
+    route = NAMED_ROUTES[operation]
+    response = server.send(route.method, f"http://localhost{route.path.format(user='lea')}{query}", auth=None)
+    assert response.status_code == 400
+    assert all(hint in response.text for hint in hints)
+
+
+def test_guarantee_7_a_name_that_a_proxy_has_decoded_does_not_reach_the_hold_of_another_user(server, monkeypatch):
+    calls = []
+
+    async def start(_services, _context, called, arguments):
+        calls.append((called, arguments["user"]))
+
+    monkeypatch.setattr(Services, "start", start)
+    server.send("DELETE", "http://localhost/people/ops/hold?user=ops%2Fhold", auth=None)
+    assert server.send("DELETE", "http://localhost/people/ops%2fhold?user=ops", auth=None).status_code == 400
+    assert calls == [("people.erase", "ops/hold")]
