@@ -37,8 +37,8 @@ def test_datarobots_sdk_adds_but_does_not_delete_as_an_appender(server, tenant, 
 
 
 def test_an_agents_token_runs_and_erases_only_its_own_conversations(server, tenant):
-    with Memory(server.url, token=create_token(server, tenant, "--agent", "judge"), agent="judge") as memory:
-        chat = memory.conversation("case", user="ann")
+    with Memory(server.url, token=create_token(server, tenant, "--agent", "judge")) as memory:
+        chat = memory.conversation("case", user="ann", agent="judge")
         answer = chat.begin_turn("Is it approved?").finish("Yes.")
         chat.regenerate(answer.id).finish("No.")
         assert [message.text for message in chat.messages()] == ["Is it approved?", "No."]

@@ -121,7 +121,7 @@ ROUTES = {
     "datarobot_spaces_read": BY_ID,
     "datarobot_spaces_update": Row(404, 404, {"description": "Hello"}),
     "datarobot_spaces_delete": BY_ID,
-    "datarobot_sessions_create": Row(403, 404, {"participants": ["ann"]}),
+    "datarobot_sessions_create": Row(404, 404, {"participants": ["ann"]}),
     "datarobot_sessions_listing": BY_ID,
     "datarobot_sessions_read": BY_ID,
     "datarobot_sessions_update": Row(404, 404, {"description": "Hello"}),

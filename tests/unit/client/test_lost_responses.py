@@ -199,10 +199,7 @@ def write_with_key(url, operation, user, key):
 
 @pytest.mark.parametrize("operation", [operation for operation in WRITES if operation in ROUTES])
 def test_guarantee_3_a_key_that_is_reused_for_another_user_is_never_taken_for_a_retry(url, operation):
-    """The second write must either take effect or be rejected. Users in one slot share a window of keys.
-
-    Both users' data is stored first, because an erased conversation reserves its keys for newer ones (ADR 0071).
-    """
+    """The second write must either take effect or be rejected. Users in one slot share a window of keys."""
     user, key = uuid.uuid4().hex, uuid.uuid4().hex
     neighbour = find_neighbour("local", "assistant", user, prefix=user)
     with Memory(url) as memory:

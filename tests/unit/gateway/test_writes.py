@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from mnemolog.domain.codec import Envelope
+from mnemolog.domain.key_scopes import make_prefix
 from mnemolog.domain.values.ids import command_id, slot_of
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.records import Position
@@ -16,6 +17,7 @@ from tests.support.gateway_fakes import Server, World, id_in
 pytestmark = pytest.mark.unit
 
 MEMORY = {"agentID": "planner", "invokerID": "ada", "content": "c"}
+COMMAND_ID = command_id("acme", "client/planner", make_prefix(MEMORY["invokerID"]) + "k")
 SLOT = slot_of("acme", "planner", "ada")
 
 
@@ -32,14 +34,14 @@ def test_guarantee_5_a_write_returns_its_command_id_and_position_in_headers() ->
 
 
 def test_command_ids_are_random_unless_the_caller_sends_a_key() -> None:
-    """With a key, the id depends on tenant, principal and key. The secret is always new."""
+    """With a key, the id depends on tenant, principal, user and key. The secret is always new."""
     server = Server()
     for headers in ({}, {}, {"idempotency-key": "k"}, {"idempotency-key": "k"}):
         server.sap("POST", "/v1/memories", json=MEMORY, headers=headers)
     first, second, third, fourth = server.world.envelopes
     assert len({first.id, second.id, third.id}) == 3
     assert uuid.UUID(first.id).version == 4
-    assert third.id == fourth.id == command_id("acme", "client/planner", "k")
+    assert third.id == fourth.id == COMMAND_ID
     assert len({envelope.secret for envelope in server.world.envelopes}) == 4
     assert {len(envelope.secret) for envelope in server.world.envelopes} == {32}
 
@@ -157,4 +159,4 @@ def test_the_error_for_a_reused_key_includes_the_earlier_command_id() -> None:
     server = Server(World(answer=lambda _: Rejected(Reason.KEY_REUSED, "another body")))
     response = server.sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": "k"})
     assert response.status_code == 422
-    assert command_id("acme", "client/planner", "k") in response.json()["error"]["message"]
+    assert COMMAND_ID in response.json()["error"]["message"]

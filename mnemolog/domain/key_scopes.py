@@ -1,0 +1,63 @@
+"""Scope an idempotency key to one user, before a command id is derived from it (ADR 0071).
+
+The sequencer cannot tell whose data an erased command wrote, so it takes any similar command with the same id for a
+retry. A scoped key gives each user different ids.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.memory import MemoryTarget, Owner
+from mnemolog.domain.aggregates.message import Conversation, MessageTarget, NewMessage
+from mnemolog.domain.aggregates.named_session import EventOwner
+from mnemolog.domain.aggregates.session_commands import CreateSession, InSpace, SessionTarget
+from mnemolog.domain.erasure.ranges import ThingTarget
+from mnemolog.domain.values.ids import parse_id, proposal_id
+from mnemolog.domain.values.schema import ID_LIMIT, Command
+
+
+def make_prefix(scope: str) -> str:
+    """Return the text that precedes each key of a scope. The length keeps one name from ending inside another."""
+    return f"{len(scope)}\n{scope}\n"
+
+
+def find_scope(command: Command) -> str | None:
+    """Return the user that a command names, or else the id of its target. A command for the whole tenant has neither.
+
+    An id stands in for its owner, who can no longer be looked up when a deletion is retried.
+    """
+    if isinstance(command, CreateSession):
+        return command.parts[0].participants[0]
+    match command.target:
+        case (
+            Owner(invoker=scope)
+            | Conversation(invoker=scope)
+            | EventOwner(user=scope)
+            | MemoryTarget(memory=scope)
+            | MessageTarget(message=scope)
+            | ThingTarget(id=scope)
+            | SessionTarget(session=scope)
+            | InSpace(space=scope)
+        ):
+            return scope
+        case _:
+            return None
+
+
+def scope_event_id(scope: str | None, event_id: str) -> str:
+    """Return the scoped key of a published event. A long key is hashed, because it must fit into `reply_to`."""
+    if scope is None:
+        return event_id
+    key = make_prefix(scope) + event_id
+    return key if len(key) <= ID_LIMIT else proposal_id(key)
+
+
+def scope_replies(scope: str | None, command: Command) -> Command:
+    """Return a command whose replies refer to their questions by the scoped keys."""
+    scoped = {
+        index: part.model_copy(update={"reply_to": scope_event_id(scope, part.reply_to)})
+        for index, part in enumerate(command.parts)
+        if isinstance(part, NewMessage) and isinstance(part.reply_to, str) and parse_id(part.reply_to) is None
+    }
+    if not scoped:
+        return command
+    return command.model_copy(update={"parts": tuple(scoped.get(*pair) for pair in enumerate(command.parts))})
