@@ -15,6 +15,7 @@ from mnemolog.domain.ports.queries import is_current
 from mnemolog.domain.ports.search import PastMemory, PastMoment, RankedMemory, SearchQuestion
 from mnemolog.domain.ports.storage import VectorHit
 from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.scans import take_turn
 from mnemolog.projections.vectors.points import rank_hits
 from mnemolog.projections.words.metadata import Metadata
 from mnemolog.projections.words.owners import TextVersion, Unchanged, WordMatches
@@ -45,7 +46,8 @@ class PastSearch:
                 past_memory.memory["id"]: past_memory
                 for past_memory in await self._past.read(changed, embed=query is not None)
             }
-        matches = await asyncio.to_thread(self._match_words)
+        async with take_turn(self._question.where):
+            matches = await asyncio.to_thread(self._match_words)
 
         async def get_matches() -> WordMatches:
             return matches
