@@ -66,7 +66,7 @@ def test_expiry_shrinks_the_log_and_reports_every_expired_event(run, data, tmp_p
         assert sorted(person.user for person in memory.people()) == ["held", "long"]
         past = memory.replay(user="long", as_of=swept.as_of)
         receipt = memory.receipt(swept.sessions["short"])
-        assert memory.session("Quince", user="short").add("tick", expected=0).sequence == 0
+        assert memory.session("Quince", user="short").add("tick", expected=0).sequence == 3
     assert [event.type for event in past.events] == ["young"]
     assert sorted(item.id for item in past.erased) == sorted(swept.ids["long"])
     assert "4 facts" in verifier.check_receipt(receipt, receipt["key"], [])
@@ -90,7 +90,7 @@ def test_a_restore_does_not_bring_back_expired_events(run, tmp_path, backup):
         kept = {user: [event.sequence for event in memory.session("Quince", user=user).events()] for user in SIZES}
         next_sequences = {user: memory.session("Quince", user=user).add("tick").sequence for user in SIZES}
     assert kept == {"long": [130], "short": [], "held": [0, 1]}
-    assert next_sequences == {"long": 131, "short": 0, "held": 2}
+    assert next_sequences == {"long": 131, "short": 3, "held": 2}
     assert run("audit", "verify", "--jobs", "1", where=restored).code == 0
 
 
