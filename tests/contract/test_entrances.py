@@ -143,9 +143,9 @@ def test_batch_is_atomic_and_rejected_if_the_session_id_is_stale(entrance, user)
     new = session.add("opened").session_id
 
     two = [{"type": "paid", "agent": "bank"}, {"type": "packed"}]
-    accepted = encode("events.add-many.v1", events=two, agent="shop", expected=1, session_id=new)
+    accepted = encode("events.add-many.v1", events=two, agent="shop", expected=2, session_id=new)
     rejected = [
-        encode("events.add-many.v1", events=two, expected=1),
+        encode("events.add-many.v1", events=two, expected=2),
         encode("events.add-many.v1", events=two, session_id=old),
         encode("events.add.v1", type="late", session_id=old),
     ]

@@ -159,7 +159,7 @@ def test_nothing_is_learned_twice_and_lineages_stay_in_order(seeds: range) -> No
 
 
 def test_a_published_reply_is_withdrawn_if_and_only_if_it_is_late(seeds: range) -> None:
-    """A reply is late if its question was edited or undone, or if one of its sources was erased."""
+    """A reply is late if its question was edited or undone, or if one of its sources was erased or undone."""
     assert_invariant("late replies", seeds)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from mnemolog.domain.aggregates.message import MessageAdded
-from mnemolog.domain.aggregates.session import EventAppended
+from mnemolog.domain.aggregates.session import EventAppended, SessionCreated
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import hash_chain
@@ -37,6 +37,9 @@ def numbered(records: Sequence[FactRecord]) -> None:
     ordinals: dict[int, set[int]] = defaultdict(set)
     appended: dict[str, list[int]] = defaultdict(list)
     entries: dict[str, set[str]] = defaultdict(set)
+    first_numbers = {
+        fact.stream: fact.payload.first for fact in facts_of(records) if isinstance(fact.payload, SessionCreated)
+    }
     for fact in facts_of(records):
         assert fact.version not in versions[fact.stream], f"{fact.stream}@{fact.version} twice"
         versions[fact.stream][fact.version] = fact.subject
@@ -61,7 +64,8 @@ def numbered(records: Sequence[FactRecord]) -> None:
         assert numbers == sorted(set(numbers)), f"{stream} was numbered {numbers}"
         if "/session/" in stream:
             events = sorted(int(e.removeprefix("event/")) for e in entries[stream] if e.startswith("event/"))
-            assert events == list(range(len(events))), f"{stream} has the events {events}"
+            first = first_numbers.get(stream, events[0])  # Compaction may have removed the session's first fact.
+            assert events == list(range(first, first + len(events))), f"{stream} has the events {events}"
 
 
 def whole_commands(records: Sequence[FactRecord]) -> None:

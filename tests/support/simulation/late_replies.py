@@ -3,7 +3,7 @@
 from collections import defaultdict
 
 from mnemolog.domain.aggregates.maintenance import ExpireRecord
-from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryRestored, MemoryRetired, MemoryUpdated
 from mnemolog.domain.aggregates.message import AddMessages, MessageAdded, MessageReinstated, MessageWithdrawn
 from mnemolog.domain.codec import decode_command
 from mnemolog.domain.erasure.owner import EraseOwner
@@ -11,6 +11,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from tests.support.simulation import invariants
 
 OWN_UNDO = "an undo that nothing else has"
+_EDIT_END = "-000000000000"
 
 
 def get_id(subject):
@@ -23,22 +24,33 @@ class Model:
         """The owner of each unerased memory and message."""
         self.expired = set()
         self.undos = {}
+        """The undo that has taken back each message or memory. All replies were given version 1."""
+        self.undone_memories = set()
         self.used_undos = set()
 
     def expect_undos(self, facts):
         """Return the undo that must withdraw each late reply among a command's new messages, by subject."""
-        expected = {}
+        expected, source_undo = {}, None
         for fact in facts:
             added = fact.payload
             if not isinstance(added, MessageAdded) or added.role == "USER":
                 continue
 
             undo = self.undos.get(added.question)
+            own_ids = [
+                one.id
+                for one in added.given or ()
+                if self.owners.get(one.id) == (fact.tenant, added.agent, added.invoker)
+            ]
+            source_undos = filter(None, map(self.undos.get, own_ids))
+            source_undo = source_undo or next((one for one in source_undos if not one.endswith(_EDIT_END)), None)
             missing = {source.id for source in added.given or ()} - self.owners.keys()
             if OWN_UNDO in expected.values() or missing - self.expired or added.question in missing:
                 expected[fact.subject] = OWN_UNDO
-            elif undo and not (added.role == "TOOL" and undo.endswith("-000000000000")):
+            elif undo and not (added.role == "TOOL" and undo.endswith(_EDIT_END)):
                 expected[fact.subject] = undo
+            elif source_undo:
+                expected[fact.subject] = source_undo
         return expected
 
     def note(self, fact):
@@ -49,6 +61,18 @@ class Model:
             case MessageWithdrawn(undo=undo):
                 self.undos[identifier] = undo
                 self.used_undos.add(undo)
+            case MemoryUpdated(undo=str() as undo) | MemoryRetired(undo=str() as undo):
+                self.undos[identifier] = undo
+                self.used_undos.add(undo)
+                if getattr(fact.payload, "why", None) == "undone":
+                    self.undone_memories.add(identifier)
+                elif isinstance(fact.payload, MemoryRetired):
+                    self.undone_memories.discard(identifier)
+            case MemoryRetired():
+                self.undone_memories.discard(identifier)
+            case MemoryRestored() if identifier in self.undone_memories:
+                self.undone_memories.remove(identifier)
+                del self.undos[identifier]
             case MessageReinstated():
                 del self.undos[identifier]
             case MemoryDeleted():
