@@ -25,6 +25,7 @@ SAID = {
     "a.b": "dotted",
     "due": "2026-03-01T00:30:00+02:00",
     "range": {"gte": 5},
+    "limit.lt": 2,
 }
 
 
@@ -51,6 +52,8 @@ def evaluate_everywhere(where):
         {"nothing": None},
         {"topic": {"$ne": None}},
         {"tags": "red"},
+        {"tags.1": "blue"},
+        {"limit": {"lt": 2}},
         {"tags": {"$gt": 6}},
         {"tags": {"$ne": "green"}},
         {"source.app": "mail"},
