@@ -118,7 +118,7 @@ def test_principals_and_overview_cover_only_the_callers_tenant(
 ) -> None:
     client = small_server.client(tenant)
     actors = {one["actor"]: one["rights"] for one in officer.get("/audit/principals").json()["items"]}
-    assert actors.pop(f"client/{client.id}") == ["admin", "program"]
+    assert actors.pop(f"client/{client.id}") == ["program"]
     assert list(actors.values()) == [["auditor", "program"]]
     officer.post("/memories", {"user": "ann", "text": "likes tea"})
     overview = officer.get("/audit/overview").json()
