@@ -77,7 +77,7 @@ def test_guarantee_7_an_erased_owner_is_removed_from_redis_its_files_and_the_usa
     whole("POST", "/v1/memories", {"agentID": "a", "invokerID": "stays", "content": "likes tea"})
     found = whole("POST", "/v1/memories/search", {**owner, "query": TEXT, "threshold": 0.0})["value"]
     assert [hit["content"] for hit in found] == [TEXT]
-    whole("POST", "/v1/memories/search", {"agentID": "a", "invokerID": "stays", "query": TEXT})
+    whole("POST", "/v1/memories/search", {"agentID": "a", "invokerID": "stays", "query": "likes tea"})
     until(lambda: {NAME, "stays"} <= set(whole.names_in_usage()))
     assert whole.files_with(TEXT)
     assert whole.files_with(NAME)

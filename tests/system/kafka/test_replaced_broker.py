@@ -73,7 +73,10 @@ def write_data(site, http, age):
     for user in ("ann", f"{age}-user"):
         memory = until(lambda user=user: add(user), accept=lambda response: response.is_success, timeout=180).json()
     until(lambda: http.delete(f"/people/{age}-user?user={age}-user").is_success, timeout=120)
-    http.get("/memories", params={"user": "ann", "agent": f"{age}-agent"}).raise_for_status()
+    owner = {"user": "ann", "agent": f"{age}-agent"}  # The usage log only names the owner if a read finds something.
+    note = {"json": owner | {"text": "A note."}, "headers": {"Idempotency-Key": f"{age} note"}}
+    until(lambda: http.post("/memories", **note).is_success, timeout=120)
+    http.get("/memories", params=owner).raise_for_status()
 
     options = {"tenant": "local", "actor": "agent/shop", "topic_prefix": site.cluster.prefix, "inbox": True}
     with Publisher(site.healthy.servers, **options) as publisher:
