@@ -42,9 +42,9 @@ def memory(house, token):
         yield client
 
 
-def sign_in(tab, token):
+def sign_in(tab, token, shown="Sign in to mnemolog"):
     tab.click("Sign out")
-    tab.see("Sign in to mnemolog")
+    tab.see(shown)
     tab.write(token)
     tab.key("Enter")
     tab.see("Add memory…")
@@ -90,8 +90,8 @@ def test_the_link_printed_at_first_start_gives_full_access(tab, tmp_path):
 @pytest.mark.parametrize(("role", "chip"), [("reader", "Can only read"), ("appender", "Can only read and add")])
 def test_a_limited_token_is_only_offered_what_it_may_do(tab, house, memory, role, chip):
     memory.add("Likes rooibos.", user=role)
-    sign_in(tab, house.token(role, user=role))
-    tab.see(chip)
+    sign_in(tab, house.token(role, user=role), chip)
+    visit(tab, f"person/{role}/assistant")
     tab.click("Likes rooibos.", "[role=option]")
     tab.see("History")
 
