@@ -42,12 +42,12 @@ def memory(house, token):
         yield client
 
 
-def sign_in(tab, token, shown="Sign in to mnemolog"):
+def sign_in(tab, token, shown="Add memory…"):
     tab.click("Sign out")
-    tab.see(shown)
+    tab.see("Sign in to mnemolog")
     tab.write(token)
     tab.key("Enter")
-    tab.see("Add memory…")
+    tab.see(shown)
 
 
 def search(tab, query):
