@@ -7,6 +7,7 @@ from collections import defaultdict
 import httpx
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryErased
+from mnemolog.domain.aggregates.space import SaltCreated
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
@@ -125,6 +126,8 @@ def _kept(facts: list[Fact], load: Load) -> None:
     there = defaultdict[str, list[tuple[str, str]]](list)
     texts: dict[str, str] = {}
     for fact in facts:
+        if isinstance(fact.payload, SaltCreated):  # No outcome names a user's salt.
+            continue
         if getattr(fact.payload, "session", None):  # The outcome omits the session opened by a named event.
             there[fact.command].clear()
         there[fact.command].append((fact.stream, fact.subject))

@@ -28,7 +28,7 @@ from tests.support.store_comparison import same_store
 
 pytestmark = pytest.mark.unit
 
-BATCH = 4
+BATCH = 5
 """The batch size equals the largest command's fact count, so that batch boundaries fall inside commands."""
 
 
