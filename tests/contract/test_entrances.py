@@ -151,7 +151,7 @@ def test_batch_is_atomic_and_rejected_if_the_session_id_is_stale(entrance, user)
     ]
     entrance.send([accepted, accepted, *rejected])
     assert "events.2.type" in entrance.send([encode("events.add-many.v1", events=[*two, {}])])
-    assert [(event.type, event.agent) for event in session.events(after=0)] == [("paid", "bank"), ("packed", "shop")]
+    assert [(event.type, event.agent) for event in session.events(after=1)] == [("paid", "bank"), ("packed", "shop")]
 
 
 def test_the_async_client_publishes_and_queries_a_batch(server, user):

@@ -54,7 +54,7 @@ EXAMPLES = {
     "an erasure before a sweep still withdraws it": (
         "a=written; b=said; c=begin reply; d=delete memory@a; e=month passes with policy; f=publish reply"
     ),
-    "an undo withdraws it too": "a=written; b=begin reply; c=undo memory@a; d=publish reply",
+    "an undo withdraws it too": "a=written; b=begin reply; c=undo memory@a; d=publish reply; e=reverse undo",
     # Tools
     "a late retry pays nothing": "a=paid by run; b=regenerate@a; c=retry@a",
     "a call waits through round trips": "a=waiting; b=said; c=undo and reverse@a; d=move; e=approve@a",

@@ -89,6 +89,11 @@ class Oracle:
         self.bans.append(Ban(word, views, self._label))
         self.may_change_at(product([word], views))
 
+    def withheld(self, word: Word, views: View, cause: str) -> None:
+        """Expect a new word to be absent from these views, until the earlier step `cause` is reversed."""
+        self.bans.append(Ban(word, views, cause))
+        self._changeable[cause].update(product([word], views))
+
     def never(self, word: Word, views: View) -> None:
         """Expect a word to be absent from these views, even if this step is undone."""
         self.bans.append(Ban(word, views, cause=""))

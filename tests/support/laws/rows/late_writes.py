@@ -1,7 +1,5 @@
 """Actions whose effects appear days or months later: key reuse, late replies and long chats. See `world.py`."""
 
-import math
-
 from mnemolog import TurnEvent
 from mnemolog.domain.aggregates.undo import is_abandonment
 from tests.support.laws.oracle import View
@@ -54,25 +52,32 @@ def publish_reply(story):
     messages = [{"role": "user", "text": thing.text}, {"role": "assistant", "text": thing.answer}]
     story.publish(TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages, given=story.given))
 
-    if story.list_missing_sources() - story.expired_ids or story.list_undone_sources() or _has_undone_memory(story):
+    if story.list_missing_sources() - story.expired_ids:
         story.expect.never(thing.reply, View.MODELS)
+    elif undo_id := _find_source_undo(story):
+        cause = next((undo.label for undo in story.undos if undo.id == undo_id), story.label)
+        story.expect.withheld(thing.reply, View.MODELS, cause)
     else:
         story.expect.has(thing.reply, View.MESSAGES)
     story.given = []
 
 
-def _has_undone_memory(story):
-    """Return whether an undo has taken back a memory that the pending reply was given, and not restored it."""
-    versions = {item.id: item.version for item in story.given}
-    for row in story.me.export()["memories"]:
-        undo, is_undone = None, False
-        for number, change in enumerate(row.get("history", ()), 1):
-            if number + change.get("base", 0) <= versions.get(row["id"], math.inf):
-                continue
-            if change["change"] == "restored":
-                undo, is_undone = None if is_undone else undo, False
-            else:
-                undo, is_undone = change.get("undo") or undo, is_undone or change.get("why") == "undone"
-        if undo and not is_abandonment(undo):
-            return True
-    return False
+def _find_source_undo(story):
+    """Return the undo that has taken back the first of the pending reply's sources, or None. Edits don't count."""
+    records = {record["id"]: record for record in story.export_records()}
+    undo_ids = (_find_undo(records[item.id], item.version) for item in story.given if item.id in records)
+    return next((undo_id for undo_id in undo_ids if undo_id and not is_abandonment(undo_id)), None)
+
+
+def _find_undo(record, given_version):
+    if record.get("withdrawn"):
+        return record["undo"]
+    undo_id, is_undone = None, False
+    for number, change in enumerate(record.get("history", ()), 1):
+        if number + change.get("base", 0) <= given_version:
+            continue
+        if change["change"] == "restored":
+            undo_id, is_undone = None if is_undone else undo_id, False
+        else:
+            undo_id, is_undone = change.get("undo") or undo_id, is_undone or change.get("why") == "undone"
+    return undo_id
