@@ -67,7 +67,7 @@ def test_an_export_shows_imported_dates_and_the_legal_hold() -> None:
     copy = asyncio.run(main())
     (memory,) = copy["memories"]
     assert (memory["created"][:10], memory["imported"][:10]) == ("2024-05-01", "1970-01-01")
-    assert copy["hold"]["reason"] == "case 17"
+    assert copy["hold"].keys() == {"created"}
     assert "A legal hold keeps all of this" in page(copy)
 
 
