@@ -104,7 +104,7 @@ def test_closing_the_last_connection_removes_the_write_ahead_log(tmp_path: Path)
     assert folder.write_ahead_log.exists()
     del second  # an unreferenced connection counts as closed
     gc.collect()
-    assert [file.name for file in tmp_path.iterdir()] == ["mnemolog.db"]
+    assert [file.name for file in tmp_path.glob("mnemolog*")] == ["mnemolog.db"]
     assert len(list(Path("/dev/fd").iterdir())) <= descriptors
 
 
