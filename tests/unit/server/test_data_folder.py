@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shutil
 import sqlite3
 import stat
 import subprocess
@@ -100,7 +101,7 @@ def test_the_token_key_is_private_and_stable(tmp_path: Path) -> None:
     assert len(key) == 32
     assert FolderFiles(tmp_path / "a").token_key() == key == path.read_bytes()
     assert FolderFiles(tmp_path / "b").token_key() != key
-    assert [entry.name for entry in (tmp_path / "a").iterdir()] == ["token.key"]
+    assert {entry.name for entry in (tmp_path / "a").iterdir()} == {".gitignore", "token.key"}
 
 
 def test_an_interrupted_key_creation_leaves_no_partial_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +152,7 @@ def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
 
 def test_the_error_names_a_folder_that_cannot_be_written(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path / "data")
-    folder.path.rmdir()  # root ignores file permissions
+    shutil.rmtree(folder.path)  # root ignores file permissions
     for write in (SequencingLock(folder).acquire, folder.token_key):
         with pytest.raises(
             Unavailable, match=rf"the data folder {re.escape(str(folder.path))} cannot be written .*check its owner"

@@ -75,7 +75,7 @@ def test_audit_usage_command_lists_and_filters_read_records(
     ]
     assert [row["actor"] for row in shown(run, "--since", to_text(NOON + 1), "--tenant", "acme")] == ["token/t"]
     said = run("audit", "usage", "--limit", "1")
-    assert said.out.endswith("acme  token/t  search of agent bot invoker bob: 3 calls, 7 found\n")
+    assert said.out.endswith("acme  token/t  search of agent bot user bob: 3 calls, 7 found\n")
     assert said.err == "2 older records not shown; see --limit\n"
     assert run("audit", "usage", "--tenant", "nobody").code == 1
     assert run("audit", "usage", "--since", "once").code == 2
