@@ -35,7 +35,8 @@ guest = command_guest.CommandGuest(Settings(data=export.parent))
 model = find_signature("people.export").result
 model.model_rebuild()
 before = read_peak()
-copy = asyncio.run(guest.call("acme", "people.export", {"user": "ann"}))
+# `asyncio.run` would format the whole result when it restores the handler of SIGINT.
+copy = asyncio.new_event_loop().run_until_complete(guest.call("acme", "people.export", {"user": "ann"}))
 print(read_peak() - before)
 assert repr(copy.model_dump()) == repr(model.model_validate_json(body).model_dump())
 """
