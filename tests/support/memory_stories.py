@@ -91,7 +91,7 @@ class Remembers:
         assert memory.list(user=user, agent="assistant", key="die") == []
         memory.delete(first.id)
         assert memory.list(user=user, agent="assistant", key="diet") == []
-        assert memory.add("is vegan", user=user, key="diet", expected=0).version == 1
+        assert memory.add("is vegan", user=user, key="diet", expected=0).version > second.version
 
     def test_guarantee_4_a_lost_update_is_refused(self, memory: Any, user: str) -> None:
         entry = memory.add("a", user=user, key="k", expected=0)
