@@ -82,7 +82,7 @@ class Remembers:
         """The history keeps both versions, and deletion frees the key."""
         first = memory.add("eats everything", user=user, key="diet", metadata={"sure": False})
         second = memory.add("is vegetarian", user=user, key="diet")
-        assert (second.id, second.key, second.version, second.metadata) == (first.id, "diet", 2, {})
+        assert (second.id, second.key, second.version, second.metadata) == (first.id, "diet", 2, {"sure": False})
         assert [version.text for version in memory.history(first.id)] == ["eats everything", "is vegetarian"]
         assert [entry.text for entry in memory.list(user=user)] == ["is vegetarian"]
         memory.add("eats at noon", user=user, key="diet", agent="planner")
