@@ -25,7 +25,7 @@ def memory():
         ("anthropic", "anthropic", "MnemologMemoryTool", {"user": "ann"}),
         ("google.adk", "google_adk", "MnemologMemoryService", {}),
         ("langchain", "langchain", "MnemologMiddleware", {"user": "ann"}),
-        ("langgraph", "langgraph", "MnemologStore", {}),
+        ("langgraph", "langgraph", "MnemologStore", {"user_from": ["{user}"]}),
         ("strands", "strands", "MnemologMemoryStore", {"user": "ann"}),
     ],
 )
