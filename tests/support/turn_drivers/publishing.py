@@ -16,8 +16,7 @@ from tests.support.waiting import until
 class PublishingDriver(Driver):
     title = "Publishing"
     limits = {
-        "undo_during_a_run": "Only erased sources in `given` are checked, so apply the undo or erasure plan again.",
-        "erasure_during_a_run": "Only erased sources in `given` are checked, so apply the undo or erasure plan again.",
+        "erasure_during_a_run": "Only the sources in `given` are checked, so apply the erasure plan again.",
     }
     notes = {
         "blocked_question": "Publish the question after it passes the guardrail.",

@@ -35,7 +35,7 @@ ROUTES = {
     "state of the tenant": "/audit/state?as_of=2999-01-01",
     "state of a user": "/audit/state?as_of=2999-01-01&user=ann",
     "replay": "/audit/replay?user=ann",
-    "export": "/people/ann/export",
+    "export": "/people/ann/export?user=ann",
 }
 LINES = {"accept": "application/x-ndjson"}
 TEXT = {"accept": "text/plain"}

@@ -22,7 +22,7 @@ def test_credentials_are_listed_as_a_table_on_a_terminal_and_as_lines_in_a_pipe(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json"))
-    assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  since ")
+    assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  rights=person  since ")
     listed = run("tokens", "list", "--json")
     monkeypatch.setattr("mnemolog.cli.access.read_by_a_person", lambda: True)
     assert run("tokens", "list", "--json") == listed
