@@ -29,7 +29,7 @@ def _older_folder(server, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     "command",
-    ["publish in.jsonl", "people list", "audit show --user ann", "tokens list", "retention status", "backup --to copy"],
+    ["publish in.jsonl", "people list", "audit show --user ann", "tokens list", "retention status", "backup copy"],
 )
 def test_the_unused_server_warning_names_the_folder(command, tmp_path, capsys):
     assert main(command.split()) == 0
