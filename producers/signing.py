@@ -19,11 +19,11 @@ from urllib.parse import quote
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import SigningKey, instant, read_grant, renewal_message, signed_headers
-from mnemolog.domain.text.text_files import json_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.producers.errors import Invalid, NotAllowed, Unavailable
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
+from mnemolog.text_files import json_of
 
 _RETRY_MICROSECONDS = 60 * SECOND
 RENEWING = "mnemolog-renewal"

@@ -18,7 +18,6 @@ from mnemolog.audit.transfer.export import ExportManifest
 from mnemolog.domain.events import cloud_event
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import read_grant
-from mnemolog.domain.text.text_files import json_of
 from mnemolog.domain.values import condition_parser
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.gateway.sap.odata import parse_filter
@@ -26,6 +25,7 @@ from mnemolog.producers import Invalid
 from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile
 from mnemolog.service.errors import ServiceError
+from mnemolog.text_files import json_of
 from tests.support.mutation import PIECES, changed
 from tests.support.signing import granted
 

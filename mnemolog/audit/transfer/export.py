@@ -29,10 +29,10 @@ from mnemolog.audit.past.state_at import Moment
 from mnemolog.audit.verification.chain_walk import LogExtent, verify_extent
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
-from mnemolog.domain.text.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
 from mnemolog.domain.values.streams import fact_key
+from mnemolog.text_files import text_of
 
 AnyManifest = TypeVar("AnyManifest")
 

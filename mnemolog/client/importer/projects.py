@@ -15,10 +15,10 @@ from contextlib import suppress
 from itertools import chain, islice
 from pathlib import Path, PurePath, PureWindowsPath
 
+from mnemolog import text_files
 from mnemolog.client.importer.fields import Fields, as_dict, find_name
 from mnemolog.client.importer.files import MARKDOWN, ExportFile, describe_file
 from mnemolog.client.importer.items import Project
-from mnemolog.domain.text import text_files
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 

@@ -1,1 +1,1 @@
-"""Plain text handling: encodings, normalisation, plurals and secret masking."""
+"""Plain text handling: normalisation, plurals and secret masking."""

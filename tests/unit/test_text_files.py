@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from mnemolog.domain.text.text_files import check_line, json_of, lines, text_of
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.text_files import check_line, json_of, lines, text_of
 
 pytestmark = pytest.mark.unit
 TEXT = '{"name": "Zoë Müller"}\n{"name": "李"}'
