@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import Any, Literal
 
 from mnemolog.domain.chat.bookkeeping import API_KEYS
@@ -46,6 +47,16 @@ class _Inexact(str):
 def parse_input(raw: bytes | str) -> tuple[Any, int]:
     """Return a document and its depth, like `canonical_json.loads_with_depth`. Raises ValueError or InexactNumber."""
     return canonical_json.loads_with_depth(raw, repair_under=RESULT_FIELDS, decode=_decode)
+
+
+def quote_inexact_numbers(raw: bytes) -> bytes:
+    """Turn the numbers that another parser would round into strings. Invalid JSON is left for that parser to report."""
+    with suppress(ValueError, RecursionError):
+        try:
+            json.loads(raw, parse_float=parse_exact)
+        except InexactNumber:
+            return json.dumps(json.loads(raw, parse_float=parse_or_keep)).encode()
+    return raw
 
 
 def _decode(content: str) -> Any:

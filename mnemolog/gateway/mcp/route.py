@@ -10,8 +10,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -21,7 +19,7 @@ from starlette.types import Message, Receive, Scope
 from typing_extensions import TypedDict
 
 from mnemolog.client.requests import ClientRequest, HttpAnswer
-from mnemolog.domain.values.numbers import InexactNumber, parse_exact, parse_or_keep
+from mnemolog.domain.events.json_input import quote_inexact_numbers
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import resource
@@ -84,7 +82,7 @@ async def answer_message(call: Call) -> Response:
         ) from None
     from mnemolog.gateway.mcp.tools import Connection
 
-    body = _quote_inexact_numbers(await parsing.body(call.request, call.gateway.settings.max_body))
+    body = quote_inexact_numbers(await parsing.body(call.request, call.gateway.settings.max_body))
     fixed_headers = _REQUIRED_HEADERS | {
         b"content-length": b"%d" % len(body),
         b"content-encoding": b"identity",  # The body has already been decompressed.
@@ -96,16 +94,6 @@ async def answer_message(call: Call) -> Response:
         _CONNECTION: Connection(_ServiceCalls(call), user, owner.agent),
     }
     return await _run_protocol(server, scope, body)
-
-
-def _quote_inexact_numbers(body: bytes) -> bytes:
-    """Turn the numbers that the MCP library would round into strings. The library reports any invalid JSON."""
-    with suppress(ValueError, RecursionError):
-        try:
-            json.loads(body, parse_float=parse_exact)
-        except InexactNumber:
-            return json.dumps(json.loads(body, parse_float=parse_or_keep)).encode()
-    return body
 
 
 def _check_origin(call: Call) -> None:

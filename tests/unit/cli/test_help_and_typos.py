@@ -114,6 +114,16 @@ def test_a_removed_option_is_refused_with_its_replacement(typed, says, capsys):
     assert says in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.parametrize(
+    "typed",
+    ["forget --containing a --containing b", "undo --writer a --writer b", 'list --where {"a":1} --where {"b":2}'],
+)
+def test_a_repeated_filter_is_refused(typed, capsys):
+    with pytest.raises(SystemExit):
+        parser().parse_args(typed.split())
+    assert "can be given only once" in capsys.readouterr().err
+
+
 def test_a_text_that_looks_like_a_removed_option_can_follow_two_dashes():
     assert parser(["add"]).parse_args(["add", "--user", "ann", "--", "--url"]).text == "--url"
 

@@ -5,6 +5,8 @@ import json
 import math
 import random
 import struct
+import subprocess
+import sys
 from decimal import Decimal
 
 import httpx
@@ -17,6 +19,7 @@ from mnemolog.domain.events.inbox import recover_event
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.numbers import parse_or_keep
 from mnemolog.domain.values.records import CommandRecord
+from mnemolog.gateway.openai.requests import parse_completion
 
 pytestmark = pytest.mark.unit
 
@@ -102,6 +105,33 @@ def test_tool_results_and_a_models_arguments_keep_the_number_as_text(send):
         "POST", "/mcp?user=bo", {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": arguments}
     ).is_success
     assert send("GET", "/memories?user=bo").json()["items"][0]["metadata"] == {"amount": LONG}
+
+
+def test_the_chat_proxy_keeps_the_number_as_text_in_messages_only():
+    call = {"function": {"name": "pay", "arguments": {"amount": "NUMBER"}}}
+    body = parse_completion(
+        spell({"top_p": "NUMBER", "messages": [{"role": "assistant", "tool_calls": [call]}]}).encode()
+    )
+    assert body["messages"][0]["tool_calls"][0]["function"]["arguments"] == {"amount": LONG}
+    assert body["top_p"] == float(LONG)
+
+
+def test_mcp_over_standard_input_keeps_the_number_as_text(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
+    call = {"name": "add_memory", "arguments": {"text": "Paid.", "metadata": {"amount": "NUMBER"}}}
+    command = [sys.executable, "-m", "mnemolog.runtime.cli", "mcp", "--data", str(tmp_path), "--user", "bo"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        for number, (method, params) in enumerate([("initialize", hello), ("tools/call", call)]):
+            print(
+                spell({"jsonrpc": "2.0", "id": number, "method": method, "params": params}),
+                file=process.stdin,
+                flush=True,
+            )
+            assert "result" in json.loads(process.stdout.readline())
+    assert process.returncode == 0
+    with Memory(tmp_path) as memory:
+        assert [entry.metadata for entry in memory.list(user="bo")] == [{"amount": LONG}]
 
 
 def test_stored_commands_are_parsed_as_before_and_a_dead_letter_is_not_rounded():
