@@ -110,8 +110,8 @@ def refuse_edited_pages(pages: PageUnits, stored: StoredUnits, report: ImportRep
                 refused.add(page)
                 report.add_problem(
                     f"{page.path} was not imported, because it would bring back {quote(original.text)}, which was"
-                    f" {'retired' if entry.retired else 'corrected'} here. Make the same change in the file, or erase"
-                    f" memory {entry.id}. Then import again"
+                    f" {'retired' if entry.retired else 'corrected'} here. Make the same change in the file, and"
+                    f" import again. If you do want that text back, erase memory {entry.id} instead"
                 )
     return refused
 
