@@ -16,6 +16,7 @@ from mnemolog.domain.chat.model_apis.results import RESULT_FIELDS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.numbers import InexactNumber, parse_exact, parse_or_keep
 
+REPEATED_KEY = 'repeats a key; put all operators for one key in one object, as in {"age": {"$gt": 3, "$lt": 7}}'
 _Place = Literal["request", "message", "metadata", "caller's", "model's"]
 _PLACES: dict[_Place, tuple[dict[str, _Place], _Place]] = {
     "request": (
@@ -47,6 +48,25 @@ class _Inexact(str):
 def parse_input(raw: bytes | str) -> tuple[Any, int]:
     """Return a document and its depth, like `canonical_json.loads_with_depth`. Raises ValueError or InexactNumber."""
     return canonical_json.loads_with_depth(raw, repair_under=RESULT_FIELDS, decode=_decode)
+
+
+class _Members(list[tuple[str, Any]]):
+    """The members of a JSON object, including those with a repeated key."""
+
+
+def repeats_key(raw: bytes | str, *, within: str | None = None) -> bool:
+    """Return whether valid JSON repeats a key in an object. Parsers keep only the last value, which widens a condition.
+
+    With `within`, only check the top level and the value of that key.
+    """
+
+    def repeats(value: Any, only: str | None = None) -> bool:
+        if isinstance(value, _Members):
+            inner = (member for key, member in value if only in {None, key})
+            return len(dict(value)) < len(value) or any(map(repeats, inner))
+        return isinstance(value, list) and any(map(repeats, value))
+
+    return repeats(json.loads(raw, object_pairs_hook=_Members), within)
 
 
 def quote_inexact_numbers(raw: bytes) -> bytes:
