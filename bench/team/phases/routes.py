@@ -156,12 +156,12 @@ def open_console_pages(context: Context) -> Iterator[Step]:
         ("audit/changes", {"limit": 200}),
         ("audit/overview", {}),
         ("audit/erasures", {}),
-        (f"people/{HEAVY_USER}", {"limit": 100}),
+        (f"people/{HEAVY_USER}", {"limit": 100, "user": HEAVY_USER}),
         ("memories", {**OWNER, **_PAGE}),
         ("conversations", {**OWNER, **_PAGE}),
         ("audit/history", {**OWNER}),
         ("audit/usage", {"user": HEAVY_USER}),
-        (f"people/{HEAVY_USER}/erasure", {}),
+        (f"people/{HEAVY_USER}/erasure", {"user": HEAVY_USER}),
         (f"conversations/{LONG_CONVERSATION}/messages", {**OWNER, **_PAGE}),
     ]
     for path, query in requests:

@@ -40,9 +40,9 @@ ORIGINAL_TIMES = {"known", "said"}
 """An export shows these as `created`. A replay shows them as text."""
 REPLAY_ONLY = {
     *("invoker", "user", "number", "extraction_due", "kept", "regenerated"),
-    *("piece", "seen_by", "partly", "unread", "learn", "learner", "forgotten", "outdated", "closed"),
+    *("piece", "seen_by", "partly", "unread", "learn", "learner", "forgotten", "outdated", "closed", "delayed"),
 }
-INTERNAL = {"ordinal", "source", "text_version", "touched", "moved", "original"}
+INTERNAL = {"ordinal", "source", "text_version", "touched", "moved", "original", "base"}
 
 
 @pytest.fixture(scope="module")
