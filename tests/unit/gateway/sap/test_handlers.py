@@ -270,7 +270,7 @@ def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
     headers = {"idempotency-key": "k"}
     first = server.sap("POST", "/v1/memories", json=MEMORY, headers=headers).json()
     server.sap("PATCH", f"/v1/memories({first['id']})", json={"content": "newer"})
-    server.world.answer = lambda _: Accepted((Landed("s", 0, first["id"], 0),), repeated=True)
+    server.world.answer = lambda _: Accepted((Landed(f"acme/memory/{first['id']}", 0, first["id"], 0),), repeated=True)
     assert server.sap("POST", "/v1/memories", json=MEMORY, headers=headers).json()["content"] == "newer"
     server.world.rows.clear()
     assert server.sap("POST", "/v1/memories", json=MEMORY, headers=headers).status_code == 404
