@@ -89,8 +89,9 @@ def test_guarantee_7_an_erasure_covers_a_backfill_that_is_forwarded_gradually(ka
             until(lambda: memory.forget(user="user-0", idempotency_key="1").done, pause=0.5)
 
             assert [event.type for event in memory.events(user="user-0")] == ["kept"]
-            reopened = memory.session("run", user="user-1").events(limit=200)
-            assert [event.type for event in reopened] == ["tool.result"] * 150
+            until(lambda: not memory.session("run", user="user-1").events(), pause=0.5)
+            untouched = memory.session("run", user="user-2").events(limit=200)
+            assert [event.type for event in untouched] == ["tool.result"] * 150
 
 
 def test_events_in_an_added_inbox_partition_are_forwarded_without_a_restart(kafka, redis, tmp_path):
