@@ -46,7 +46,7 @@ def test_redirected_output_is_utf_8_whatever_the_code_page_is():
     for command in (["people", "export"], ["export"]):
         done = run_python(COMMAND, *command, "Łukasz", "--data", "memory", PYTHONIOENCODING="cp1252")
         assert json.loads(done.stdout.decode())["memories"][0]["content"] == TEXT
-    done = run_python(COMMAND, "people", "show", "łukasz", "--data", "memory", PYTHONIOENCODING="cp1252")
+    done = run_python(COMMAND, "people", "erase", "łukasz", "--data", "memory", PYTHONIOENCODING="cp1252")
     assert "'Łukasz'" in done.stderr.decode()
 
 
