@@ -58,7 +58,11 @@ class Case(NamedTuple):
 
     def predict(self, release):
         first = "publisher" if release == "0.9.0" else self.first  # 0.9.0 ignored every source.
-        relation = RETRY if self.kind == "conversations.add.v1" else RELATIONS[first][SECOND.index(self.second)]
+        relation = RELATIONS[first][SECOND.index(self.second)]
+        if self.kind == "conversations.add.v1":
+            # Only a stored turn shows its source, and only if this release has stored it.
+            has_other_source = (release, first, self.second) == ("today", "post", "post from another source")
+            relation = NEW if has_other_source and self.change != "erased" else RETRY
         return RESULTS[relation][self.change]
 
 
