@@ -32,7 +32,7 @@ def test_contradictory_options_create_no_credential(run, command):
         ("tokens create", "rights=program  since"),
         ("tokens create --user mia --role reader", "rights=person  limit=reader  since"),
         ("tokens create --role appender --agent judge", "rights=program  limit=appender  agent=judge  since"),
-        ("tokens create --role reader --role auditor", "rights=auditor,program  limit=reader  since"),
+        ("tokens create --role reader --role auditor", "rights=auditor  limit=reader  since"),
         ("clients create", "rights=program  since"),
         ("clients create --role admin", "rights=admin,program  since"),
         ("clients create --role appender", "rights=program  limit=appender  since"),
