@@ -1,4 +1,4 @@
-"""The view of valid credentials, indexed by client id, key id, token hash and tenant."""
+"""The view of valid credentials, indexed by client id, key id, token hash and tenant, and of sign-outs."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from mnemolog.domain.aggregates.access import (
     ClientRevoked,
     KeyCreated,
     KeyRevoked,
+    SignedOut,
     TokenCreated,
     TokenRevoked,
 )
@@ -47,6 +48,8 @@ def view(fact: Fact) -> Sequence[Op]:
             return [Drop(keys.token(tenant, token))]
         case KeyRevoked(key=key_id):
             return [Drop(keys.key(tenant, key_id))]
+        case SignedOut(sign_in=sign_in):
+            return [Put(keys.sign_out(tenant, sign_in), {"tenant": tenant, "created": fact.time})]
 
         case _:
             return []

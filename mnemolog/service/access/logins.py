@@ -1,10 +1,12 @@
-"""Credential lookups for authentication. They run before the caller is known, and expose no tenant data."""
+"""Look up credentials and end sign-ins. This serves authentication, so it needs no rights and exposes no data."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from mnemolog.domain.aggregates.access import SignInTarget, SignOut
 from mnemolog.domain.ports.queries import ClientRow, TokenRow
+from mnemolog.service.context import Context, Principal
 from mnemolog.service.use_case import UseCases
 
 
@@ -22,6 +24,16 @@ class Logins(UseCases):
     async def match_client(self, identifier: str, accept: Callable[[ClientRow], bool]) -> ClientRow | None:
         """Search all tenants for the newest client with this id that `accept` approves."""
         return await self.ports.queries.find_client(identifier, accept)
+
+    async def sign_out(self, principal: Principal, sign_in: str) -> None:
+        """End a sign-in to the console, on every gateway. Raises ServiceError if that was not recorded."""
+        # Everybody may sign out, so the principal's user and limits are left out.
+        ctx = Context(Principal(principal.tenant, principal.actor))
+        await self.ports.bus.send(ctx, SignOut(target=SignInTarget(sign_in=sign_in)))
+
+    async def is_signed_out(self, tenant: str, sign_in: str) -> bool:
+        """Return whether a sign-in to the console was ended."""
+        return await self.ports.queries.is_signed_out(tenant, sign_in)
 
     def record_use(self, tenant: str, actor: str) -> None:
         """Record that a client or token was used just now. Users of an OIDC issuer are not tracked."""
