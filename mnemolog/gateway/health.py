@@ -82,12 +82,14 @@ async def home(call: Call) -> Response:
 async def ready(call: Call) -> Response:
     """Answer the readiness probe: 200, or 503 with the reasons.
 
-    A ready server also reports why writes fail, how far search lags, and the result of the last integrity check.
+    A ready server also reports why writes or searches fail, how far search lags, and the last integrity check.
     """
     reasons = await call.services.health.find_faults()
     if reasons.keys() - {WRITES}:
         return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
     report = Health(status="ready")
+    if fault := await call.services.health.find_search_fault():
+        reasons = {**reasons, "search": fault}
     if reasons:
         report["reasons"] = dict(reasons)
     if lag := call.services.health.explain_search_lag():

@@ -114,6 +114,9 @@ class Metrics:
             buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
         )
+        self.search_failing = Gauge(
+            "mnemolog_search_failing", "1 while the embeddings endpoint fails for searches.", registry=registry
+        )
         self.search_cache = Gauge(
             "mnemolog_search_cache_bytes", "Memory used by the indexes of recently searched users.", registry=registry
         )

@@ -195,6 +195,15 @@ class ScopedSearch:
         """Return the number of messages that this process has yet to embed."""
         return self._indexing.count_backlog()
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether the latest query to the embeddings endpoint failed."""
+        return bool(self._queries.watch.fault)
+
+    async def find_fault(self) -> str:
+        """Explain why the embeddings endpoint fails for searches, or return ""."""
+        return await self._queries.find_fault()
+
     def explain_lag(self) -> str:
         """Explain why semantic search is lagging, or return "" if there is no known reason."""
         return self._behind()

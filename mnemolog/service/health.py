@@ -25,6 +25,10 @@ class Health(UseCases):
         """Return a reason for each component that is not ready, or an empty mapping."""
         return await self.ports.ready()
 
+    async def find_search_fault(self) -> str:
+        """Explain why searches can only use keywords, or return "". The server is still ready for other requests."""
+        return await self.ports.search.find_fault()
+
     def explain_search_lag(self) -> str:
         """Describe the lag of the search index, or return "" if there is none."""
         return self.ports.search.explain_lag()
