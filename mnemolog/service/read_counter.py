@@ -168,17 +168,19 @@ class Recorder:
 
         If the filter sets `queries_in`, only the records' queries are dropped.
         """
+        if usage_filter.queries_in is not None:
+            self.forget_queries(usage_filter)
+            return
         with self.writing, self._lock:
-            if usage_filter.queries_in is None:
-                self._forget_records(usage_filter)
-            else:
-                self._forget_queries(usage_filter)
+            self._forget_records(usage_filter)
 
-    def _forget_queries(self, usage_filter: UsageFilter) -> None:
-        for series, open_record in list(self._rolling.items()):
-            if open_record.queries and usage_filter.fits(open_record.snapshot()):
-                open_record.queries = ()
-                self._close_record(series)
+    def forget_queries(self, usage_filter: UsageFilter) -> None:
+        """Drop the queries of the matching records, and keep their counts."""
+        with self.writing, self._lock:
+            for series, open_record in list(self._rolling.items()):
+                if open_record.queries and usage_filter.fits(open_record.snapshot()):
+                    open_record.queries = ()
+                    self._close_record(series)
 
     def _forget_records(self, usage_filter: UsageFilter) -> None:
         is_whole_user = usage_filter.invoker is not None and usage_filter.agent is None

@@ -1,0 +1,32 @@
+"""An erasure plan also removes a secret from the searches that the usage log has recorded."""
+
+import pytest
+
+from mnemolog import Memory
+from tests.support.files import find_files
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_plan_erases_a_secret_that_was_searched_for_with_another_agent(tmp_path, monkeypatch, is_written, is_stored):
+    monkeypatch.setenv("MNEMOLOG_USAGE", "queries")
+    memory = Memory(tmp_path, model="hashing")
+    for user, secret in (("ann", "zq4821x"), ("bob", "kept1234")):
+        memory.add("The locker has a code.", user=user, agent="shop")
+        assert memory.search(f"locker code {secret}", user=user, agent="shop")
+    if is_stored:
+        memory.add("My code is zq4821x.", user="ann", agent="bank")
+    if is_written:
+        memory.close()
+        assert find_files(tmp_path, b"locker code zq4821x")
+        memory = Memory(tmp_path, model="hashing")
+
+    with memory:
+        plan = memory.plan_erasure(user="ann", containing="ZQ4821X")
+        assert any("1 recorded search" in warning for warning in plan.warnings) != is_stored
+        plan.apply()
+        assert not memory.plan_erasure(user="ann", containing="zq4821x").warnings
+    assert not find_files(tmp_path, b"zq4821x")
+    assert find_files(tmp_path, b"locker code kept1234")
