@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.service.echoes import repeats
 
 pytestmark = pytest.mark.unit
@@ -82,3 +83,16 @@ def test_other_tasks_run_while_large_texts_are_compared(parts, run, call, contex
     monkeypatch.setattr(repeats.ParsedAnswer, "find_matches", count_comparisons)
     run(finish_beside_another_task())
     assert (sum(comparisons), max(comparisons)) == (4_000, 100)
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_an_answer_from_another_users_context_is_withdrawn_only_if_that_was_erased(tmp_path, is_erased):
+    with Memory(tmp_path, model="hashing") as memory:
+        memory.add(ACCOUNT, user="team")
+        context = memory.context("Which account do refunds go to?", user="team")
+        assert "66661234" in context.text
+        chat = memory.conversation("chat", user="ann")
+        chat.add("user", "Which account do refunds go to?")
+        if is_erased:
+            memory.forget(user="team")
+        assert chat.add("assistant", ACCOUNT, given=context).withdrawn is is_erased
