@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from starlette.types import ASGIApp
 
-from mnemolog.audit.log_reader import Facts
 from mnemolog.domain.ports.audit import Receipts
+from mnemolog.domain.ports.changes import Changes
 from mnemolog.domain.ports.queries import Commands
 from mnemolog.gateway.app import create_app
 from mnemolog.gateway.auth.rate_limit import Limits
@@ -23,7 +23,6 @@ from mnemolog.server.console_links import Links
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.http_server import gateway_settings
 from mnemolog.server.tenants import choose_tenant
-from mnemolog.service.audit.change_feed import LogChanges
 from mnemolog.service.audit.erasure_records import ErasureRecords
 from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
@@ -34,15 +33,15 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
     services: Services,
     *,
     commands: Commands,
+    changes: Changes,
     token_key: bytes,
     signatory: Signatory,
     receipts: Receipts,
     metrics: RenderMetrics,
     chat_metrics: ChatMetrics,
     integrity: ReadIntegrity | None = None,
-    feed_log: Facts | None = None,
 ) -> ASGIApp:
-    """Return the app with all routes. `feed_log` is an open log shared by all change feed requests."""
+    """Return the app with all routes."""
     settings = backend.settings
     store = backend.store
     partitions = backend.deployment.partitions
@@ -51,7 +50,7 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
         http = replace(http, no_auth_tenant=choose_tenant(FolderFiles(settings.data)))
     server = ServerPorts(
         commands=commands,
-        changes=LogChanges(backend.deployment.log, store, partitions, feed_log),
+        changes=changes,
         erasures=ErasureRecords(store, partitions, services.ports.people, receipts),
         integrity=integrity,
         grant_key=signatory.grant if signatory.grants else None,

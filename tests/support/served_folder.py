@@ -21,12 +21,12 @@ def serve_folder(folder, **more):
 
 
 @contextmanager
-def serve_with_services(folder, **more):
+def serve_with_services(folder, listen_on=0, **more):
     """Like `serve_folder`, but also yield the use cases. Commands cannot reach this server through the folder."""
     settings = Settings(data=folder, **{"model": "hashing", "no_auth": True, "tenant_rate": 0, **more})
     with (
         EmbeddedApplication(settings, FolderFiles(folder), Signatory(settings)) as parts,
-        socket.create_server(("127.0.0.1", 0)) as listening,
+        socket.create_server(("127.0.0.1", listen_on)) as listening,
     ):
         server = QuietServer(uvicorn.Config(parts.app, ws="none", lifespan="off", log_config=None))
         thread = threading.Thread(target=server.run, args=([listening],))

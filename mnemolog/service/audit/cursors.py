@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from mnemolog.domain.ports.audit import InvalidQuestion
@@ -45,7 +46,12 @@ class Place(NamedTuple):
 
 def cursor(places: Sequence[int | Place]) -> str:
     """Format one position per partition as a cursor, such as `120.0.87` for three partitions."""
-    return ".".join(map(str, places))
+    return ".".join(map(_format_place, places))
+
+
+@lru_cache(1_024)  # From one entry's cursor to the next, only one partition's position changes.
+def _format_place(place: int | Place) -> str:
+    return str(place)
 
 
 def places_of(text: str, partitions: int) -> list[Place]:

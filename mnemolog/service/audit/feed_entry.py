@@ -6,6 +6,7 @@ from pydantic import ConfigDict, Field, with_config
 from typing_extensions import TypedDict  # Before Python 3.12, pydantic rejects the TypedDict in `typing`.
 
 from mnemolog.domain.values.schema import Json
+from mnemolog.service.spaces.models import SessionEvent
 
 _OPEN = ConfigDict(extra="allow")
 
@@ -62,7 +63,13 @@ class FeedEntry(TypedDict):
     time: Annotated[str, Field(description="when the change was stored, in ISO 8601 with microseconds")]
     actor: Annotated[str | None, Field(description="who made the change, such as `token/ID`")]
     command: Annotated[str, Field(description="the id of the command that made the change")]
-    changes: Annotated[list[FeedDifference], Field(description="depends on when you poll; update copies from `fields`")]
+    changes: NotRequired[
+        Annotated[list[FeedDifference], Field(description="depends on when you poll; absent with `shape=copy`")]
+    ]
+    cursor: NotRequired[Annotated[str, Field(description="with `shape=copy`, the `after` that follows this entry")]]
+    event: NotRequired[
+        Annotated[SessionEvent, Field(description="with `shape=copy`, the event as it is now, if it was added by name")]
+    ]
     took: NotRequired[Annotated[int, Field(description="for an erasure, the number of erased facts")]]
     fields: NotRequired[FeedFields]
     expired: NotRequired[Annotated[dict[str, int], Field(description="for an expiry, the erased facts by subject")]]

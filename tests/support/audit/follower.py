@@ -1,5 +1,7 @@
 """A change feed consumer that follows the documented protocol exactly."""
 
+from itertools import islice
+
 
 class Follower:
     """Keeps each item's fields by stream and subject. `fetch(cursor)` returns the JSON of a page or of an error."""
@@ -49,3 +51,37 @@ class Follower:
         if stream.endswith(subject):
             streams.add(stream)
         self.items = {key: item for key, item in self.items.items() if key[0] not in streams}
+
+
+class EventCopy:
+    """A copy of the events and memories, kept with `Memory.changes`."""
+
+    def __init__(self):
+        self.cursor = "start"
+        self.events, self.spaces, self.memories, self.kinds = {}, {}, {}, set()
+
+    def read(self, memory, limit=None):
+        for change in islice(memory.changes(after=self.cursor), limit):
+            if change.event:
+                self.events[change.id, change.sequence] = change.event
+            elif change.kind == "event":
+                self.events.pop((change.id, change.sequence), None)
+            elif change.what == "session-created":
+                self.spaces[change.id] = change.fields["space"]
+            elif change.kind in {"session", "space"} and change.removed:
+                gone = {change.id} | {session for session, space in self.spaces.items() if space == change.id}
+                self.events = {key: event for key, event in self.events.items() if event.session_id not in gone}
+            elif change.kind == "memory" and change.removed:
+                self.memories.pop(change.id, None)
+            elif change.kind == "memory" and "content" in change.fields:
+                self.memories[change.id] = change.fields["content"]
+            self.kinds.add(change.what)
+            self.cursor = change.cursor
+
+    def compare(self, memory):
+        """Catch up, and check that the copy equals what queries return."""
+        self.read(memory)
+        stored = {(event.session_id, event.sequence): event for event in memory.events()}
+        assert self.events == stored, [pair for pair in self.events.items() if pair not in stored.items()]
+        assert self.memories == {entry.id: entry.text for entry in memory.iterate()}
+        assert self.events

@@ -27,6 +27,7 @@ from mnemolog.cli.main import main
 from mnemolog.cluster.broker_probes import list_needs
 from mnemolog.cluster.clients import store
 from mnemolog.cluster.deployment import KafkaDeployment
+from mnemolog.cluster.log_pool import LogPool
 from mnemolog.cluster.outcomes import Outcomes
 from mnemolog.cluster.topic_repair import CannotRepair, _require_unused
 from mnemolog.domain.codec import encode_command
@@ -253,8 +254,10 @@ async def start_a_router(site, cluster):
 
 
 async def read_the_feed(site, cluster, read):
-    async with open_views(site, cluster) as views:
-        page = await read(LogChanges(lambda: open_log(cluster), views))
+    async with open_views(site, cluster) as views, aclosing(LogPool(cluster)) as logs:
+        feed = LogChanges(logs.borrow, views)
+        page = await read(feed)
+        assert await read(feed) == page  # This time, the connections are reused.
         return page.entries, page.after
 
 

@@ -32,10 +32,10 @@ def operate(folder, *arguments):
     assert main([*map(str, arguments), "--data", str(folder)]) == 0
 
 
-def compare_example(memory, http, file):
+def compare_example(memory, file):
     """Run the example, and compare its copy with the service."""
     with closing(sqlite3.connect(file)) as copy:
-        runpy.run_path(str(EXAMPLE))["catch_up"](http, copy)
+        runpy.run_path(str(EXAMPLE))["catch_up"](memory, copy)
         events = sorted(copy.execute(EVENTS))
         assert copy.execute("SELECT count(*) FROM events").fetchone() == (len(events),)
         assert dict(copy.execute("SELECT id, text FROM memories")) == {one.id: one.text for one in memory.iterate()}
@@ -57,7 +57,7 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
         memory.session("order", user="ann", agent="clerk").add(
             "imported", {"a": 1}, created="2021-03-04T05:06:07+01:00"
         )
-        compare_example(memory, http, copy)
+        compare_example(memory, copy)
         assert len(follower.catch_up().list_events("ida")) == 3
 
         order.update(0, type="refunded", body={"b": 2})
@@ -66,14 +66,14 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
         (bobs,), (cys,) = memory.sessions(user="bob"), memory.sessions(user="cy")
         http.delete(f"/api/v2/memory/{bobs.space}/sessions/{bobs.id}/").raise_for_status()
         http.delete(f"/api/v2/memory/{cys.space}/").raise_for_status()
-        compare_example(memory, http, copy)
+        compare_example(memory, copy)
         assert follower.catch_up().list_events("ida") == []
 
         operate(data, "backup", tmp_path / "backup.tar")
         before_backup = follower.cursor
         memory.add("This is lost.", user="ann")
         lost = order.add_many([{"type": "lost"}] * 3)[-1]
-        compare_example(memory, http, copy)
+        compare_example(memory, copy)
         follower.catch_up()
 
     operate(restored, "restore", tmp_path / "backup.tar", "--force")
@@ -88,7 +88,7 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
         assert follower.fetch("misspelled")["reason"] == "invalid"
         assert [entry["fields"]["type"] for entry in follower.fetch(before_backup)["entries"]] == ["new", "new"]
 
-        compare_example(memory, http, copy)
+        compare_example(memory, copy)
         copied_types = [event["type"] for event in follower.catch_up().list_events("ann")]
         assert (copied_types, follower.restarts) == ([event.type for event in order.events()], 1)
 
@@ -105,6 +105,7 @@ def test_the_openapi_document_describes_every_field_of_an_entry(tmp_path):
         memory.session("order", user="ann").add("paid", {"large": 2**70})
         memory.set_retention(message_days=3)
         entries = http.get("/audit/changes?after=start").json()["entries"]
+        entries += http.get("/audit/changes?after=start&shape=copy").json()["entries"]
         document = http.get("/openapi.json").json()
 
     schemas = document["components"]["schemas"]

@@ -1,0 +1,128 @@
+"""Requests and result types for the change feed, shared by both clients."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.models import Json
+from mnemolog.client.requests import PAGE, ClientRequest, make_request
+from mnemolog.client.sessions import Event, read_event
+from mnemolog.domain.values.errors import MemoryClosed, Unavailable
+from mnemolog.domain.values.streams import kind_of, own_id
+
+_log = logging.getLogger("mnemolog")
+_POLL_SECONDS = 0.25
+"""The pause between requests once a follower has caught up."""
+_RECONNECT_SECONDS = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A change to one item, as returned by `Memory.changes`.
+
+    - `cursor` is the `after` that continues behind this change. Save it together with your copy.
+    - `what` names the change, such as `event-appended`, `memory-updated`, `session-deleted` or `erased`.
+    - `kind` and `id` identify the item, such as a `memory`, `message`, `session` or `space`. For an `event`, `id` is
+      its `session_id`, and `sequence` is its number.
+    - `removed` means that you must delete the item and its contents. A session contains its events, and a space
+      contains the sessions whose `fields["space"]` is its id.
+    - `event` is the event as queries would return it now, so it may already include later changes. It is None if the
+      event has been removed, or if its session was created through DataRobot's SDK.
+    - `fields` has the values that this change has set. The text of a memory or message is `fields["content"]`.
+    - `writer` made the change at `time`. `user` and `agent` own the item, and are None for removed items.
+    """
+
+    cursor: str = field(compare=False)  # Two reads can give one change different cursors.
+    what: str
+    kind: str
+    id: str
+    sequence: int | None
+    removed: bool
+    event: Event | None
+    fields: Json = field(hash=False)
+    time: datetime
+    writer: str | None
+    user: str | None
+    agent: str | None
+
+
+class _ChangePage(NamedTuple):
+    changes: list[Change]
+    cursor: str
+    has_more: bool
+
+
+class Follower:
+    """Keeps a reader's position in the feed, and decides when to send the next request."""
+
+    def __init__(self, after: str, what: str | Iterable[str] | None, *, follow: bool, **filters: Any) -> None:
+        """Raises Invalid."""
+        if not isinstance(after, str):
+            message = f'after: must be "start", "now" or the `cursor` of a change, not {type(after).__name__}'
+            raise Invalid(message)
+        self._after = after
+        self._filters = {"what": _format_kinds(what), **filters}
+        self._follows = follow
+        self._has_connected = self._has_warned = False
+        self.pause: float | None = 0.0
+        """The seconds to wait before the next request, or None at the end."""
+
+    def make_request(self) -> ClientRequest[_ChangePage]:
+        """Return the request for the next page."""
+        return make_request("audit.changes", _read_page, **self._filters, after=self._after, limit=PAGE, shape="copy")
+
+    def advance(self, page: _ChangePage) -> list[Change]:
+        """Move past a page, and return its changes."""
+        self._after = page.cursor
+        self._has_connected, self._has_warned = True, False
+        self.pause = 0.0 if page.has_more else _POLL_SECONDS if self._follows else None
+        return page.changes
+
+    def outlasts(self, error: Unavailable) -> bool:
+        """Return whether to wait for the end of an outage. A first request fails as usual: the URL may be wrong."""
+        if not (self._follows and self._has_connected) or isinstance(error, MemoryClosed):
+            return False
+        if not self._has_warned:
+            _log.warning("the change feed is interrupted, and will continue when the service is back: %s", error)
+        self._has_warned = True
+        self.pause = _RECONNECT_SECONDS
+        return True
+
+
+def _format_kinds(what: object) -> str | None:
+    if what is None:
+        return None
+    kinds = list(what) if isinstance(what, Iterable) and not isinstance(what, str) else [what]
+    if not kinds or not all(kind and isinstance(kind, str) for kind in kinds):
+        message = 'what: must be a kind of change or a list of them, such as ["event-appended", "event-updated"]'
+        raise Invalid(message)
+    return ",".join(kinds)
+
+
+def _read_page(body: Mapping[str, Any]) -> _ChangePage:
+    return _ChangePage(list(map(_read_change, body["entries"])), body["latest"], body.get("more", False))
+
+
+def _read_change(entry: Mapping[str, Any]) -> Change:
+    stream, what = entry["stream"], entry["what"]
+    kind, _, identifier = entry["subject"].rpartition("/")  # `event/7`, `message/ID`, or the stream's own id
+    is_event = kind == "event"
+    return Change(
+        cursor=entry["cursor"],
+        what=what,
+        kind=kind or kind_of(stream),
+        id=own_id(stream) if is_event else identifier,
+        sequence=int(identifier) if is_event else None,
+        removed=what == "erased" or what.endswith("-deleted"),
+        event=read_event(entry["event"]) if "event" in entry else None,
+        fields=entry.get("fields", {}),
+        time=datetime.fromisoformat(entry["time"]),
+        writer=entry["actor"],
+        user=entry["invokerID"],
+        agent=entry["agentID"],
+    )
