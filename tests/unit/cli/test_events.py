@@ -2,6 +2,7 @@
 
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -10,6 +11,7 @@ from mnemolog import Memory
 from mnemolog.cli import events
 from mnemolog.cli.main import main
 from mnemolog.service.spaces import event_pages
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 
@@ -117,3 +119,46 @@ def test_a_condition_that_is_too_deep_is_refused_in_one_line(folder, capsys, lev
     lines = [line for line in capsys.readouterr().err.splitlines() if not line.startswith(("usage:", " "))]
     assert len(lines) == 1
     assert "levels deep" in lines[0]
+
+
+@pytest.mark.parametrize("option", ["--since=yesterday", "--until=today", "--after=3", "--order=newest"])
+def test_following_refuses_the_options_for_stored_events(shell, option):
+    assert f"cannot be combined with {option.partition('=')[0]}" in shell("--follow", option, code=2).err
+
+
+def test_following_checks_its_filters_like_a_listing(shell):
+    assert "--session needs --user" in shell("--follow", "--session", "run", code=1).err
+    assert "where" in shell("--follow", "--where", '{"tool": "refund"}', code=1).err
+
+
+def test_following_prints_only_the_new_events_that_match_every_filter(tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    wanted = {"user": "ida", "session": "run", "agent": "shop", "type": "call", "ok": False, "created": "2024-05-15"}
+    others = {"user": "bo", "session": "other", "agent": "bot", "type": "note", "ok": True, "created": "2024-05-16"}
+    filters = [f"--{name}={wanted[name]}" for name in ("user", "session", "agent", "type")]
+    where = '--where={"body.ok": false, "created": "2024-05-15"}'
+
+    with Memory(tmp_path) as memory, ThreadPoolExecutor() as threads:
+
+        def add(user, session, agent, type, ok, created):  # noqa: A002
+            return memory.session(session, user=user, agent=agent).add(type, {"ok": ok}, created=created)
+
+        def add_round():
+            for name, other in others.items():
+                add(**wanted | {name: other})
+            matches.append(add(**wanted).sequence)
+            return following.done()
+
+        add(**wanted)
+        matches = []
+        following = threads.submit(
+            main, ["events", "--follow", "--limit=3", "--json", *filters, where, "--data", str(tmp_path)]
+        )
+        until(add_round, pause=0.1)
+
+    assert following.result() == 0
+    printed = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    first = matches.index(printed[0]["sequence"])
+    assert [(event["user"], event["session"], event["sequence"]) for event in printed] == [
+        ("ida", "run", sequence) for sequence in matches[first : first + 3]
+    ]
