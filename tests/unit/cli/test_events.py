@@ -47,13 +47,16 @@ def test_json_lines_follow_the_filters_across_pages(shell):
     assert list_sequences(*failed, "--order", "newest", "--limit", "2") == [8, 4]
     assert list_sequences(*failed, "--after", "0") == [4, 8]
     assert list_sequences("--agent", "shop") == [0]
+    assert list_sequences("--writer", "anonymous", "--user", "bo") == [0]
+    assert list_sequences("--writer", "judge") == []
     assert list_sequences("--until", "2020-01-01") == []
 
 
 def test_a_pipe_gets_one_whole_line_for_each_event(shell):
     (line,) = shell("--user", "bo").out.splitlines()
-    *cells, body = line.split("\t")
+    *cells, body, writer, created = line.split("\t")
     assert cells[1:] == ["bo", "other", "0", "shop", "note\\u001b[2J"]
+    assert (writer, created) == ("anonymous", cells[0])
     assert json.loads(body) == {"text": "a\tb\n" + "x" * 999}
 
 
@@ -61,10 +64,21 @@ def test_a_terminal_gets_a_table_with_shortened_bodies(shell, monkeypatch):
     monkeypatch.setattr(events, "read_by_a_person", lambda: True)
     monkeypatch.setenv("COLUMNS", "60")
     printed = shell().out
-    assert printed.split()[:5] == ["created", "user", "session", "#", "event"]
+    assert printed.split()[:5] == ["stored", "user", "session", "#", "event"]
     assert 'call {"ok": false}' in printed
     assert "\x1b[2J" not in printed
     assert printed.count("x") < 200
+
+
+def test_a_backdated_event_is_listed_under_the_time_that_the_filters_use(shell, monkeypatch):
+    stored, *_, created = shell("--user", "cy").out.strip().split("\t")
+    assert created.startswith("2024-05-15")
+    assert "late" in shell("--since", stored).out
+    assert "--where to filter on `created`" in shell("--since", "2024-05-15", "--until", "2024-05-16").err
+
+    monkeypatch.setattr(events, "read_by_a_person", lambda: True)
+    monkeypatch.setenv("COLUMNS", "100")
+    assert shell("--user", "cy").out.split()[:3] == ["stored", "created", "user"]
 
 
 def test_mistakes_are_explained(shell, capsys):
@@ -78,9 +92,9 @@ def test_mistakes_are_explained(shell, capsys):
 
 def test_the_table_shows_the_agent_if_there_is_room(shell, monkeypatch):
     monkeypatch.setattr(events, "read_by_a_person", lambda: True)
-    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("COLUMNS", "90")
     heading, row, *_ = shell("--user", "bo").out.splitlines()
-    assert heading.split() == ["created", "user", "session", "#", "agent", "event"]
+    assert heading.split() == ["stored", "user", "session", "#", "agent", "writer", "event"]
     assert row.split()[2:6] == ["bo", "other", "0", "shop"]
 
 

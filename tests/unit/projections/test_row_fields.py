@@ -39,7 +39,7 @@ TIMES = {"created", "updated", "expires", "occurred"}
 ORIGINAL_TIMES = {"known", "said"}
 """An export shows these as `created`. A replay shows them as text."""
 REPLAY_ONLY = {
-    *("invoker", "user", "number", "extraction_due", "kept", "regenerated"),
+    *("invoker", "user", "number", "extraction_due", "kept", "regenerated", "writer", "editor", "stored"),
     *("piece", "seen_by", "partly", "unread", "learn", "learner", "forgotten", "outdated", "closed", "delayed"),
 }
 INTERNAL = {"ordinal", "source", "text_version", "touched", "moved", "original", "base"}
@@ -80,10 +80,11 @@ def test_an_export_shows_content_and_times_and_nothing_else():
 
 
 def test_a_replay_shows_every_field_that_is_not_internal():
-    row = dict.fromkeys(CONTENT | REPLAY_ONLY | INTERNAL, 1) | dict.fromkeys(TIMES | ORIGINAL_TIMES, NOON)
+    times = TIMES | ORIGINAL_TIMES | {"stored"}
+    row = dict.fromkeys(CONTENT | REPLAY_ONLY | INTERNAL, 1) | dict.fromkeys(times, NOON)
     shown = rows.PastRow("memory", "key", row).to_json()
     assert shown.keys() == {"kind"} | row.keys() - INTERNAL
-    assert {name for name, value in shown.items() if value == to_text(NOON)} == TIMES | ORIGINAL_TIMES
+    assert {name for name, value in shown.items() if value == to_text(NOON)} == times
     assert set(rows._OWN_TIME_FIELDS) == ORIGINAL_TIMES | {"occurred"}
 
 
