@@ -1,8 +1,8 @@
 """A hash-chained report of each night's deletions, stored as one line per night.
 
-The report contains counts and tenant names, but no personal data. Changing or removing a line breaks the chain, and
-`mnemolog retention report` shows where. Anyone with write access could replace the whole file, so keep a copy
-elsewhere.
+The report contains counts, tenant names and the event types that rules name, but no personal data. Changing or
+removing a line breaks the chain, and `mnemolog retention report` shows where. Anyone with write access could replace
+the whole file, so keep a copy elsewhere.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class NightlyReport:
         entry = {
             "night": to_text(night),
             "ended": to_text(now),
-            "deleted": _make_rows(report.done),
+            "deleted": [_add_types(row, report) for row in _make_rows(report.done)],
             "kept": _make_rows(report.refused),
             "before": _hash(lines[-1]) if lines else _FIRST_HASH,
         }
@@ -59,13 +59,20 @@ def _make_rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
     ]
 
 
+def _add_types(row: dict[str, Any], report: RetentionReport) -> dict[str, Any]:
+    """Add to a count of events how many of them each rule has deleted."""
+    types = {name: count for (tenant, name), count in sorted(report.by_rule.items()) if tenant == row["tenant"]}
+    return row | {"types": types} if types and row["category"] == "events" else row
+
+
 def _format_counts(rows: Iterable[dict[str, Any]]) -> str:
     return ", ".join(map(_format_count, rows))
 
 
 def _format_count(row: dict[str, Any]) -> str:
     noun = make_singular(row["category"]) if row["count"] == 1 else row["category"]
-    return f"{row['count']} {noun} of {row['tenant']}"
+    types = ", ".join(f"{count} of type {name!r}" for name, count in row.get("types", {}).items())
+    return f"{row['count']} {noun} of {row['tenant']}" + (f" ({types})" if types else "")
 
 
 def _hash(line: bytes) -> str:

@@ -96,7 +96,8 @@ class FolderStore(Store):
     def sweep(self, **policy) -> None:
         self.memory.set_retention(**policy)
         self.operate("retention", "sweep")
-        self.memory.set_retention(**dict.fromkeys(policy))
+        rules = {"event_days": dict.fromkeys(policy["event_days"], "default")} if "event_days" in policy else {}
+        self.memory.set_retention(**dict.fromkeys(policy) | rules)
 
     def rebuild(self) -> None:
         self._close()

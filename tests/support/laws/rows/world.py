@@ -45,14 +45,29 @@ def month_passes_with_policy(story):
     yield from _expire_messages(story, days=30)
 
 
+def all_but_one_type_expires(story):
+    """Expire the messages and all other events, while a rule keeps the events that contain the story's words."""
+    yield from _sweep(story, message_days=0, event_days={"noted": 2555})
+    _expect_expired(story, [thing for thing in story.things if thing.role != "event"])
+
+
+def one_type_expires(story):
+    yield from _sweep(story, event_days={"noted": 0})
+    _expect_expired(story, [thing for thing in story.things if thing.role == "event"])
+
+
 def _expire_messages(story, days):
     yield from _sweep(story, message_days=days)
+    _expect_expired(story, story.things)
+
+
+def _expect_expired(story, things):
     if story.expect.is_held:
         return
 
-    story.expect.may_change(story.things, ~View.MEMORIES)
-    story.expect.may_hide_tools(story.things)
-    for thing in story.things:
+    story.expect.may_change(things, ~View.MEMORIES)
+    story.expect.may_hide_tools(things)
+    for thing in things:
         story.expect.gone(thing.fact if thing.role == "event" else thing.reply, View.ALL)
 
 

@@ -38,6 +38,7 @@ STATE = (
     *("id", "agent", "invoker", "user", "content", "metadata", "key", "retired", "successor", "expires", "pinned"),
     *("group", "role", "number", "withdrawn", "piece", "learned", "body", "type", "emitter", "description"),
     *("participants", "space", "lifecycle_strategies", "below", "what", "message_days", "memory_days", "total"),
+    "event_days",
 )
 """The row fields that a recovered record must have. Versions and change times may differ."""
 

@@ -169,6 +169,27 @@ def test_a_corrupted_byte_is_detected_and_corrected(repair: Callable[..., str]) 
     assert list_texts("new") == NOTES
 
 
+@pytest.mark.parametrize("has_commands", [True, False])
+@pytest.mark.parametrize("damaged", ['"paid":2555', '"paid":2555,"said":1', '"audit":null'])
+def test_repair_keeps_the_retention_rules_by_event_type(
+    repair: Callable[..., str], damaged: str, *, has_commands: bool
+) -> None:
+    """The damage is in all of the policy's facts, in its first, or in its last."""
+    with Memory("closed") as memory:
+        memory.set_retention(message_days=30, event_days={"paid": 2555, "said": 1})
+        policy = memory.set_retention(event_days={"audit": None, "said": "default"})
+    if not has_commands:
+        execute("UPDATE commands SET value = NULL")
+    execute(f"UPDATE facts SET value = CAST(replace(value, '{damaged}', '\"x\":0') AS BLOB)")  # noqa: S608 -- constants
+    assert main(["audit", "verify", "--data", "closed"]) == 1
+
+    repair("closed")
+    with Memory("new") as memory:
+        assert (memory.retention().message_days, memory.retention().event_days) == (30, policy.event_days)
+        assert memory.set_retention(event_days={"paid": "default"}).event_days == {"audit": None}
+        assert memory.retention().event_days == {"audit": None}
+
+
 def test_repair_keeps_message_order_when_a_messages_command_is_gone(repair: Callable[..., str]) -> None:
     """An erasure clears the command that added "second".
 
