@@ -158,8 +158,11 @@ def stale_broker_at_takeover(lab, _workload):
 def stale_last_replica(lab, workload):
     """A broker is cut off from its peers while it is the only in-sync replica, but clients still reach it."""
     broker = lab.brokers.find_leader(FACTS)
-    lab.network.drop(BROKERS, [broker], port=9092)  # Its followers fall behind, but it still reaches the controller.
-    lab.brokers.wait_until_alone(FACTS)
+    lab.network.drop(BROKERS, [broker], port=9092)  # Its followers cannot fetch, but it still reaches the controller.
+    # Transactions stall too, so the followers would miss nothing and stay in sync. Pausing one makes Kafka drop it.
+    for follower in (host for host in BROKERS if host != broker):
+        with lab.processes.pause(follower):
+            lab.brokers.wait_until_dropped(follower, FACTS)
     time.sleep(2)  # The broker itself must learn of this.
     workload.begin_fault()
     lab.network.cut([broker], BROKERS)

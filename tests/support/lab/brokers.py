@@ -72,9 +72,13 @@ class Brokers:
     def wait_for_replicas(self):
         wait_for("all replicas", lambda: all(len(partition.isrs) == len(BROKERS) for partition in _list_partitions()))
 
-    def wait_until_alone(self, topic, partition=0):
-        """Wait until a partition's leader is its only in-sync replica."""
-        wait_for("a lone leader", lambda: len(_fetch_metadata().topics[topic].partitions[partition].isrs) == 1)
+    def wait_until_dropped(self, follower, topic, partition=0):
+        """Wait until a follower is no longer an in-sync replica."""
+        number = BROKERS.index(follower) + 1
+        wait_for(
+            f"{follower} to fall out of sync",
+            lambda: number not in _fetch_metadata().topics[topic].partitions[partition].isrs,
+        )
 
     def find_leader(self, topic, partition=0):
         return BROKERS[_fetch_metadata().topics[topic].partitions[partition].leader - 1]
