@@ -245,7 +245,7 @@ def _check_recall(owner: Party, stranger: Party) -> set[tuple[str, str]]:
     ids = [item["id"] for item in owner.v1.post("/forget/preview", secret).json()["items"]]
     assert ids
     assert stranger.v1.post("/forget/preview", secret).json()["items"] == []
-    assert stranger.v1.post("/forget", {"user": "i", "ids": ids}).json() == {"memories": 0, "messages": 0}
+    assert set(stranger.v1.post("/forget", {"user": "i", "ids": ids}).json().values()) == {0}
     return {("POST", path) for path in (*reads, "/index", "/undo", "/forget/preview", "/forget")}
 
 

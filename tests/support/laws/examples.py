@@ -78,6 +78,7 @@ EXAMPLES = {
     "a rule erases only its type": "a=recorded; b=said; c=back up; d=one type expires; e=restore backup",
     "a hold outranks a rule": "a=recorded; b=hold; c=one type expires",
     "a hold keeps an event": "a=recorded; b=hold; c=delete session@a; d=delete event@a; e=messages expire",
+    "a plan erases an event for good": "a=recorded; b=update event@a; c=back up; d=erase word@a; e=restore backup",
     "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
     "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
     # Holds
