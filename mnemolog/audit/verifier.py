@@ -401,7 +401,17 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
             f"the erased version {erased['version']} does not match the chain",
         )
         erased_facts.append({name: erased[name] for name in ("version", "ordinal", "subject", "link")})
-    return _Erasure(version, headers["actor"], erased_facts, len(body.get("things", ())))
+    return _Erasure(version, headers["actor"], erased_facts, _count_person_records(body))
+
+
+def _count_person_records(erasure: Mapping[str, Any]) -> int:
+    """Count the records that were erased with a user. `things` omits the events in the user's own sessions."""
+    things = erasure.get("things", ())
+    counts = (erasure.get("extent") or {}).get("counts")
+    if not counts:
+        return len(things)
+    rows = sum(thing.split("/")[-2] in {"memory", "message"} for thing in things)
+    return rows + sum(int(counts.get(kind, 0)) for kind in ("spaces", "sessions", "events"))
 
 
 def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) -> str:

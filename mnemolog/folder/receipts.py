@@ -23,6 +23,6 @@ class LazyReceipts:
         """Return the number of remaining rows, the traces in each location, and the unreadable locations."""
         return await self._receipts.find_remains(tenant, identifier)
 
-    async def receipt(self, tenant: str, identifier: str) -> Json | None:
+    async def receipt(self, tenant: str, identifier: str, event: int | None = None) -> Json | None:
         """Return the erasure receipt for an id, or None if nothing with that id was erased."""
-        return await self._receipts.receipt(tenant, identifier)
+        return await self._receipts.receipt(tenant, identifier, event)

@@ -30,8 +30,8 @@ def view(fact: Fact) -> Sequence[Op]:
                 Rank(key, "all", keys.PERSONS, fact.time),
             ]
 
-        case PersonErased(ends="erasure", things=things):
-            return [Drop(key), *list_finished(fact, "person", len(things))]
+        case PersonErased(ends="erasure") as erasure:
+            return [Drop(key), *list_finished(fact, "person", erasure.count_records())]
         case PersonErased():
             return [Drop(key)]
         case _:

@@ -1,6 +1,7 @@
 """The console in a real Chromium, under the path prefix of an nginx."""
 
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 import pytest
@@ -28,6 +29,7 @@ def server(browser, tmp_path_factory):
             with house.agent("support-bot") as agent:
                 for user in ("ann", "/ann", "ann/hold", "ann/erasure", "."):
                     wrote(agent, "POST", "/memories", user=user, text=f"The name is “{user}”.")
+            house.issuer = issuer
             yield house
 
 
@@ -78,6 +80,27 @@ def test_signing_in_and_out(browser, server, configuration, way, tmp_path):
         tab.click("Sign out")
         tab.see("Sign in to mnemolog")
         assert list_cookies(tab, console) == []
+
+
+def test_single_sign_on_returns_to_the_page_and_renews_the_session_under_the_prefix(browser, server, tmp_path):
+    with open_console(browser, server, "manual", tmp_path) as (tab, console):
+        tab.see("Sign in at localhost")
+        tab.go("about:blank")
+        tab.go(f"{console}#/person/ann")
+        tab.click("Sign in at localhost")
+        tab.click("Ann", "a")
+        tab.see("The name is “ann”.")
+        assert tab.eval("location.href") == f"{console}#/person/ann"
+
+        server.issuer.known = True
+        server.set(datetime.now(UTC) + timedelta(hours=1, minutes=1))
+        try:
+            tab.go(f"{console}#/log")
+            tab.see("Pause")
+            assert tab.eval("location.href") == f"{console}#/log"
+        finally:
+            server.set(None)
+            server.issuer.known = False
 
 
 @pytest.mark.parametrize(

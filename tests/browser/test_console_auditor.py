@@ -5,7 +5,6 @@ import pytest
 from mnemolog import Memory
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -96,13 +95,8 @@ def test_one_erasure_takes_a_few_rows_and_can_be_unfolded(browser, tmp_path):
         rows = len(read_texts(tab, ".line"))
         assert rows < 15
 
-        def unfold():  # The page reloads, and closes its pane, for as long as the eraser works.
-            tab.click("records erased (", "[role=row]")
-            tab.eval(
-                "[...document.querySelectorAll('#pane button')].find((one) => /Show all/.test(one.innerText))?.click()"
-            )
-            return "erased (session)" in tab.text()
-
-        until(unfold)
+        tab.click("8 sessions", "[role=row]")
+        tab.click("Show all", "#pane button")
+        tab.see("30 events and 1 session erased")
         assert len(read_texts(tab, ".line")) > rows
         tab.ask("Page.close")

@@ -129,7 +129,7 @@ def test_an_undo_warns_first_and_includes_the_selected_answers(tab, memory, tmp_
     tab.click("Undo…")
     tab.click("Preview")
     tab.see("Shared words: Brenner")
-    assert "22 of 23 answers" in tab.eval("document.querySelector('dialog h2 + *').innerText")
+    assert "22 of 23 answers" in tab.eval("document.querySelector('dialog .plan > *').innerText")
     tab.click("Avoid Brenner", "label")
     tab.see("Apply 23 changes")
     tab.picture(tmp_path / "undo.png")

@@ -100,6 +100,7 @@ def test_conversations_tab_opens_by_default_for_a_user_without_memories(tab: Tab
 
 def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, office: House) -> None:
     """The slider's tick marks fall on midnight and are evenly spaced."""
+    wrote(office.agent("planner"), "POST", "/memories", user="ann", agent="planner", text="Likes coffee now.")
     tab.go(f"{office.server.url}/console#/person/ann")
     tab.until("document.querySelector('.track .day')")
     told = tab.eval("[...document.querySelectorAll('.track .day')].map((one) => one.innerText)")
@@ -135,7 +136,7 @@ def test_erasure_reports_that_it_is_blocked_by_a_hold_on_another_user(tab: Tab, 
     tab.key("Enter")
     tab.see("Not finished yet: the erasure continues when the legal holds on the remaining data are released.")
     tab.see("Not erased yet")
-    tab.see("message in another")
+    assert tab.eval("document.querySelector('dialog .tally').innerText").split() == ["1", "event"]
     assert person.delete("/people/bob/hold").is_success
     tab.see("Nothing is left of this user", 90)
     person.close()

@@ -15,17 +15,19 @@ import re
 from collections import defaultdict
 from typing import Any
 
+from mnemolog.domain.aggregates.person import count_records
 from mnemolog.domain.ports.audit import InvalidQuestion, Receipts
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.projections.merging import Source, merge_partitions
 from mnemolog.projections.people import HoldOrErasure
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
-from mnemolog.service.audit.models import ErasureProgress, Waiting
+from mnemolog.service.audit.models import ErasureProgress, ReceiptQuery, Waiting
 from mnemolog.service.erasure.person import ErasablePeople
 
 _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")  # `<timestamp in µs>.<id of an erasure>`
@@ -100,10 +102,13 @@ class ErasureRecords:
             state = "gone"
         return _describe_closed(closed_row, left=remaining_rows, places=places, remains=remains, state=state)
 
-    async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:
+    async def sign_receipt(self, tenant: str, query: ReceiptQuery) -> Json | None:
         """Return the signed receipt for an erasure or entity id, or None if nothing with this id was erased."""
-        erasure_id = parse_id(identifier)
-        return None if erasure_id is None else await self._receipts.receipt(tenant, erasure_id)
+        erasure_id = parse_id(query.id)
+        if erasure_id is None:
+            return None
+        name = stream(tenant, "group", erasure_id) if query.conversation else erasure_id
+        return await self._receipts.receipt(tenant, name, query.event)
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
@@ -120,6 +125,7 @@ def _describe_closed(row: Row, state: str = "erased", **details: Any) -> Erasure
 
 def _describe_open(row: HoldOrErasure, **details: Any) -> ErasureProgress:
     time = to_text(row.created)
+    things = count_records(row.things, (row.extent or {}).get("counts", {}))
     return ErasureProgress(
-        id=row.id, kind="person", time=time, actor=row.actor, things=len(row.things), state="hiding", **details
+        id=row.id, kind="person", time=time, actor=row.actor, things=things, state="hiding", **details
     )

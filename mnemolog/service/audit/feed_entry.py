@@ -1,6 +1,6 @@
 """The schema of a change feed entry. The docstrings and descriptions are published in the OpenAPI document."""
 
-from typing import Annotated, Any, NotRequired
+from typing import Annotated, Any, Literal, NotRequired
 
 from pydantic import ConfigDict, Field, with_config
 from typing_extensions import TypedDict  # Before Python 3.12, pydantic rejects the TypedDict in `typing`.
@@ -43,6 +43,30 @@ class FeedCall(TypedDict):
     arguments: Annotated[str, Field(description="JSON text")]
 
 
+class FeedReceipt(TypedDict):
+    """The arguments of `/audit/erasures/{id}/receipt`."""
+
+    id: str
+    event: NotRequired[int]
+    conversation: NotRequired[bool]
+
+
+class FeedMeaning(TypedDict):
+    """What an erasure, a deletion or a legal hold means, for display. It describes the whole fact."""
+
+    action: Annotated[
+        Literal["erased", "expired", "deleted", "hidden", "held", "released", "bookkeeping"],
+        Field(
+            description="`deleted` data awaits erasure, and its earlier changes are `hidden`;"
+            " `bookkeeping` is an internal step, such as the copy of a hold"
+        ),
+    ]
+    item: Annotated[str, Field(description="the kind of item, such as `event`, `conversation`, `person` or `hold`")]
+    counts: NotRequired[Annotated[dict[str, int], Field(description="the number of items by kind")]]
+    records: NotRequired[Annotated[int, Field(description="for a person, the number of records erased in all")]]
+    receipt: NotRequired[FeedReceipt]
+
+
 @with_config(_OPEN)
 class FeedEntry(TypedDict):
     """A change to one item, which is identified by `stream` and `subject`."""
@@ -71,6 +95,7 @@ class FeedEntry(TypedDict):
         Annotated[SessionEvent, Field(description="with `shape=copy`, the event as it is now, if it was added by name")]
     ]
     took: NotRequired[Annotated[int, Field(description="for an erasure, the number of erased facts")]]
+    meaning: NotRequired[FeedMeaning]
     fields: NotRequired[FeedFields]
     expired: NotRequired[Annotated[dict[str, int], Field(description="for an expiry, the erased facts by subject")]]
     agentID: Annotated[str | None, Field(description="the agent of a memory or message")]

@@ -86,7 +86,7 @@ class ErasureAttempts:
         # 1. Hide the data from before the cutoff.
         extent = Extent.model_validate(erasure.extent) if erasure.extent else None
         records = await self._find_stored(erasure)
-        await self._finder.measure_named(ctx.tenant, records)
+        await self._finder.measure_sessions(ctx.tenant, records)
         counts = Counter(records.count())
         # Keep the higher of the two counts, since an earlier attempt may have hidden some of the data.
         counts |= Counter[Any](extent.counts if extent else {})

@@ -11,7 +11,7 @@ class ErasureCounts(ResultModel):
     `agents` counts the agents with data about the user. `sessions` counts the sessions outside the erased spaces, and
     `events` counts the events in other users' sessions.
 
-    A person's erasure also counts their named sessions, and the events in those sessions.
+    A person's erasure also counts their own sessions, and the events in those sessions.
     """
 
     agents: int = 0

@@ -58,7 +58,7 @@ class ErasureRecorder:
         """
         things = []
         if records is not None:
-            await self._finder.measure_named(ctx.tenant, records)
+            await self._finder.measure_sessions(ctx.tenant, records)
             extent_fields: dict[str, Any] = {"counts": records.count()}
             if backlog is None:  # Only list the slots if there is no inbox backlog, which could add data to any slot.
                 extent_fields["slots"] = sorted(records.find_slots(ctx.tenant))

@@ -182,24 +182,33 @@ class Tab:
         """Wait until a text is visible."""
         self.until(f"document.body?.innerText.includes({json.dumps(text)})", seconds)
 
-    def click(self, text: str, kind: str = "a, button, summary, [role=row], [role=option], li") -> None:
+    def click(self, text: str, kind: str = "a, button, summary, [role=row], [role=option], li", times: int = 1) -> None:
         """Click the smallest matching element that contains this text."""
         found = f"[...document.querySelectorAll({json.dumps(kind)})]"
         usable = "one.checkVisibility() && !one.disabled && !one.closest('[inert]')"
         fits = f"{usable} && one.innerText.includes({json.dumps(text)})"
         shortest = "sort((a, b) => a.innerText.length - b.innerText.length)[0]"
-        self.press_on(f"{found}.filter((one) => {fits}).{shortest}")
+        self.press_on(f"{found}.filter((one) => {fits}).{shortest}", times)
 
-    def press_on(self, element: str) -> None:
-        """Click the centre of the element that an expression returns."""
+    def press_on(self, element: str, times: int = 1) -> None:
+        """Click the centre of the element that an expression returns. With `times=2`, make a double click."""
         place = (
             f"(() => {{ const one = {element}; if (!one) return null; one.scrollIntoView({{ block: 'nearest' }});"
             " const at = one.getBoundingClientRect();"
             " return { x: at.x + Math.min(at.width / 2, 60), y: at.y + at.height / 2 }; })()"
         )
         at = self.until(place)
+        for count in range(1, times + 1):
+            self.click_at(at, count)
+
+    def click_at(self, point: Mapping[str, float], count: int = 1) -> None:
+        """Click a point. The second click of a double click has the `count` 2."""
         for kind in ("mousePressed", "mouseReleased"):
-            self.ask("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **at)
+            self.ask("Input.dispatchMouseEvent", type=kind, button="left", clickCount=count, **point)
+
+    def read(self, selector: str) -> list[str]:
+        """Return the visible text of each matching element."""
+        return list(self.eval(f"[...document.querySelectorAll({json.dumps(selector)})].map((one) => one.innerText)"))
 
     def key(self, *names: str) -> None:
         for name in names:

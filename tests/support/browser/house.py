@@ -109,6 +109,9 @@ class House:
         named += [f"--{name}={value}" for name, value in options.items()]
         return str(self._operate("tokens", "create", *named)["token"])
 
+    def revoke(self, token: str) -> None:
+        self._operate("tokens", "revoke", token)
+
     def _operate(self, *arguments: str) -> Any:
         """Run a command in this process, to avoid starting Python again."""
         printed = io.StringIO()

@@ -1,5 +1,7 @@
 """A browser tab that is signed in to the console of a populated folder."""
 
+from contextlib import contextmanager
+
 import pytest
 
 MARKUP = "<img src=x>"
@@ -17,5 +19,32 @@ def tab(browser, house):
 
 def visit(tab, place):
     """Open a screen, and wait until it has finished loading."""
-    tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
+    tab.eval(f"document.querySelector('main').replaceChildren(), history.pushState(null, '', '#/{place}')")
+    tab.eval("dispatchEvent(new Event('hashchange'))")  # also if the address is the same
     tab.until("document.querySelector('h1') && !document.querySelector('progress')")
+
+
+def intercept(tab, method, ending, script):
+    """Replace the page's next such request with an async function. It gets `send`, which sends the real request."""
+    tab.eval(f"""{{
+        const real = fetch;
+        window.fetch = (url, options) => {{
+            if ((options.method ?? "GET") !== {method!r} || !new URL(url).pathname.endsWith({ending!r}))
+                return real(url, options);
+            window.fetch = real;
+            return ({script})(() => real(url, options));
+        }};
+    }}""")
+
+
+@contextmanager
+def delaying(tab, method, ending):
+    """Hold back the page's next such request. Yield a function that waits until the page has tried to send it."""
+    intercept(tab, method, ending, "async (send) => (await new Promise((go) => (window.release = go)), send())")
+    yield lambda: tab.until("Boolean(window.release)")
+    tab.eval("release(), delete window.release")
+
+
+def pass_time(tab, seconds):
+    """Wait until the page's timers of this length have fired."""
+    tab.eval(f"new Promise((resolve) => setTimeout(resolve, {seconds * 1000}))")

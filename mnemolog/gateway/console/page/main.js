@@ -3,7 +3,10 @@
 import { showConversation } from "./conversations/conversation.js";
 import { showSession } from "./conversations/session.js";
 import { ApiError, request } from "./frame/api.js";
-import { $, h, userText } from "./frame/dom.js";
+import { closeDialog, openDialog } from "./frame/dialog.js";
+import { $, fill, h, userText } from "./frame/dom.js";
+import { onErasure } from "./frame/feed.js";
+import { createForm, reloadPane } from "./frame/forms.js";
 import {
   hasRight,
   hooks,
@@ -15,6 +18,8 @@ import {
   showNavigation,
   showPane,
 } from "./frame/frame.js";
+import { handleShortcut, showShortcuts } from "./frame/keys.js";
+import { leaveScreen } from "./frame/scope.js";
 import { goToIssuer, showSignIn, signIn, takeIssuerResponse, takeLinkCode } from "./frame/sign-in.js";
 import { showErasures } from "./log/erasures.js";
 import { showLog } from "./log/log.js";
@@ -32,13 +37,18 @@ const SCREENS = {
     system: showSystem,
   },
   AUDITOR_SCREENS = ["log", "session", "erasures", "system"],
-  SESSION_CHECK = 5 * 60_000;
+  SESSION_CHECK = 5 * 60_000,
+  RENEWAL_PAUSE = 10_000;
 let sessionChecked = 0;
+let renewed = Date.now();
+let renewal = null;
 
 async function showScreen() {
   readRoute();
   hooks.step = null;
-  for (const leave of hooks.leave.splice(0)) leave();
+  leaveScreen();
+  onErasure(reloadPane);
+  onErasure(showTitle);
   try {
     if (Date.now() - sessionChecked > SESSION_CHECK) {
       Object.assign(session, { open: false, limit: null, agent: null }, await request("session"));
@@ -55,18 +65,20 @@ async function showScreen() {
     showNavigation();
     freezeScreen();
     await (SCREENS[name] ?? showPeople)(...rest);
-    const title = $("main").querySelector("h1")?.textContent;
     // What was chosen is no longer there, or was a link to this screen.
     if (document.activeElement === document.body || $("nav").contains(document.activeElement))
       $("main").focus({ preventScroll: true });
-    document.title = title ? `${title} · mnemolog` : "mnemolog";
+    showTitle();
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.status === 401) {
       await renewSession();
       return;
     }
-    $("main").prepend(
+    // The last screen has lost its feed, so it must not stay.
+    showPane(null);
+    fill(
+      $("main"),
       h(
         "div.note.bad.away",
         { role: "alert" },
@@ -75,7 +87,13 @@ async function showScreen() {
         h("button.little", { onclick: showScreen }, "Try again"),
       ),
     );
+    showTitle();
   }
+}
+
+function showTitle() {
+  const title = $("main").querySelector("h1")?.textContent;
+  document.title = title ? `${title} · mnemolog` : "mnemolog";
 }
 
 /* While the last screen is still visible, it ignores clicks, because they would affect the next one. */
@@ -105,24 +123,51 @@ async function renewSession() {
 }
 
 async function requireSignIn(message, signOutUrl) {
+  leaveScreen();
   sessionChecked = 0;
+  fill($("main"));
+  showPane(null);
+  showTitle();
   let known = {};
   try {
     await request("session");
   } catch (error) {
     known = error;
   }
-  $("main").replaceChildren();
   showSignIn(known, showScreen, message, signOutUrl);
 }
 
-hooks.show = showScreen;
-hooks.out = async () => {
-  const left = await request("session", { method: "DELETE" });
+/** Tell the server that the user is not idle. Feeds and timers never do, so an abandoned screen is still signed out. */
+function reportActivity() {
+  if (!sessionChecked || Date.now() - renewed < RENEWAL_PAUSE) return;
+  renewed = Date.now();
+  renewal = request("session", { signal: null }).catch(() => {}); // The screen's next request reports any error.
+}
+
+async function signOut() {
+  await renewal; // Its response would set the cookie again.
+  const left = await request("session", { method: "DELETE", signal: null });
   session.by = null;
+  closeDialog();
   history.replaceState(null, "", "#/people");
   await requireSignIn("", left?.out);
-};
+}
+
+async function explainFailedSignOut(error) {
+  // A server that cannot record the sign-out still removes the cookie.
+  if (await request("session", { signal: null }).then(() => false, ({ status }) => status === 401)) {
+    session.by = null;
+    await requireSignIn(error.message);
+    return;
+  }
+  const content = [h("h2", "You are still signed in"), h("p", "Signing out has failed. ", userText(error.message))];
+  openDialog("Sign out", createForm(content, h("button.main", "Try again"), signOut));
+}
+
+Object.assign(hooks, { show: showScreen, out: () => signOut().catch(explainFailedSignOut), help: showShortcuts });
+document.addEventListener("keydown", handleShortcut);
+for (const type of ["pointerdown", "keydown", "input", "wheel"])
+  addEventListener(type, reportActivity, { capture: true, passive: true });
 addEventListener("hashchange", () => {
   const code = takeLinkCode();
   if (code) start(code);

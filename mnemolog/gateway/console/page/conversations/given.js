@@ -13,9 +13,9 @@ import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker, renderWithdra
 const SINCE = { retired: "Retired since.", withdrawn: "Withdrawn since." };
 const LAST_MESSAGES = 10;
 
-export function showGiven(owner, answer, turns) {
+export function showGiven(owner, answer, talk) {
   showPane(
-    renderLater(() => loadGiven(owner, answer, turns)),
+    renderLater(() => loadGiven(owner, answer, talk.turns)),
     "Why did it say that?",
   );
 }
@@ -33,8 +33,9 @@ async function loadGiven(owner, answer, turns) {
 
 /** Return the tool calls before an answer, and the messages before its question. Neither is part of the record. */
 function renderChat(answer, turns) {
-  const place = turns.findIndex((turn) => turn.includes(answer));
-  const turn = turns[place].slice(0, turns[place].indexOf(answer));
+  const isAnswer = ({ id }) => id === answer.id;
+  const place = turns.findIndex((turn) => turn.some(isAnswer));
+  const turn = turns[place].slice(0, turns[place].findIndex(isAnswer));
   const isSpoken = ({ text, technical, isPending }) => text && !technical && !isPending;
   const before = turns.slice(0, place).flat();
   // The answer to an earlier question may have been regenerated since.

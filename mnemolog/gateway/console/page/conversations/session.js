@@ -1,11 +1,12 @@
 /* A session's events, each with the type and the body that it had at the selected time. */
 
 import { request } from "../frame/api.js";
-import { $, fill, h, userText } from "../frame/dom.js";
+import { $, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
+import { fetchLogCursor, watchErasures } from "../frame/feed.js";
 import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
 import { explainAuditor, hasRight, isAuditorOnly, makeLink, route, showPastBanner } from "../frame/frame.js";
-import { createSlider } from "../frame/time.js";
+import { showSlider } from "../frame/time.js";
 import { renderMessages } from "./messages.js";
 
 const FACTS_PER_PAGE = 200;
@@ -15,9 +16,9 @@ export async function showSession(user, id) {
     fill($("main"), h("div.empty", h("h1", "Session"), explainAuditor("Opening a session")));
     return;
   }
-  const address = location.hash;
-  const log = await loadNewest(id);
-  if (location.hash !== address) return;
+  const cursor = await fetchLogCursor();
+  let log = await loadNewest(id);
+  await loadUntilShownTime(id, log);
 
   const userLink = h("a");
   const title = h("h1");
@@ -29,6 +30,11 @@ export async function showSession(user, id) {
   function draw() {
     const time = route.at ?? Infinity;
     const { session, events } = foldSession([...log.first, ...entries], time);
+    if (!session.participants && !events.length) {
+      const reason = log.facts.length ? "This session has been deleted or erased." : "There is no session with this id.";
+      fill($("main"), h("div.empty", { role: "status" }, h("h1", "Session"), h("p", reason)));
+      return;
+    }
     const count = plural(events.filter(({ stored, deleted }) => stored <= time && !deleted).length, "event");
     const erasures = findErasures(log.facts);
     const erasedCount = erasures.size;
@@ -45,13 +51,25 @@ export async function showSession(user, id) {
     );
     showPastBanner();
   }
+  function moveInTime() {
+    draw();
+    loadUntilShownTime(id, log).then((hasLoaded) => hasLoaded && drawLoaded(), (error) => showToast(error.message));
+  }
   function drawLoaded() {
     entries = addTimes(log.facts);
-    fill(slider, entries.length > 0 && createSlider(entries, draw));
-    draw();
+    showSlider(slider, entries, moveInTime);
+    keepPlace(area, draw);
+  }
+  async function reload() {
+    const current = await loadNewest(id);
+    while (current.next && current.facts[0]?.version > log.facts[0]?.version) await loadEarlier(id, current);
+    log = current;
+    drawLoaded();
   }
   fill($("main"), h("div.head.ruled", h("div.title", userLink, h("span.quiet", "/"), title, summary), slider), area);
   drawLoaded();
+  const isAffected = (changes) => changes.some(({ what }) => what === "erased" || what.endsWith("-deleted"));
+  if (log.facts.length) watchErasures(cursor, reload, { query: { stream: id }, isAffected });
 }
 
 const fetchChanges = (id, query) => request("audit/changes", { query: { stream: id, limit: FACTS_PER_PAGE, ...query } });
@@ -69,8 +87,18 @@ async function loadNewest(id) {
 }
 
 async function loadEarlier(id, log) {
-  const { entries, next } = await fetchChanges(id, { before: log.next });
-  Object.assign(log, { facts: [...entries.toReversed(), ...log.facts], next });
+  const before = log.next;
+  const { entries, next } = await fetchChanges(id, { before });
+  // Another call may have loaded this page meanwhile.
+  if (log.next === before) Object.assign(log, { facts: [...entries.toReversed(), ...log.facts], next });
+}
+
+/** Load earlier facts until half a page of them precedes the time that is shown. Return whether any were needed. */
+async function loadUntilShownTime(id, log) {
+  const countShown = () => log.facts.filter(({ time }) => Date.parse(time) <= route.at).length;
+  const loaded = log.facts;
+  while (route.at !== null && log.next && countShown() < FACTS_PER_PAGE / 2) await loadEarlier(id, log);
+  return log.facts !== loaded;
 }
 
 const addTimes = (facts) =>

@@ -1,5 +1,8 @@
 /* Send requests to the server. The session is a cookie that scripts cannot read. Other sites' pages cannot send `X-Console`. */
 
+import { getScreenSignal, unlessAborted } from "./scope.js";
+
+const HEALTH_TIMEOUT = 10_000;
 export const BASE = new URL("../../api/", import.meta.url);
 
 /** An error response; `status` is 0 if the server could not be reached. */
@@ -15,8 +18,17 @@ export class ApiError extends Error {
 
 const NAME_IN_PATH = /^(?:people|sessions|conversations)\/([^/]+)/;
 
-/** Send a request; `query` has its parameters, `body` is sent as JSON, `key` makes a repeat safe. Throws ApiError. */
-export async function request(path, { method = "GET", query = {}, body, key } = {}) {
+/** Return whether a request that failed may succeed if it is repeated. */
+export const isTransient = (error) => error.status === 0 || error.status >= 429;
+
+/**
+ * Send a request; `query` has its parameters, `body` is sent as JSON, `key` makes a repeat safe. Throws ApiError.
+ * It is cancelled with the screen, or with another `signal`. A write that must be finished and reported passes null.
+ */
+export const request = (path, { signal = getScreenSignal(), ...options } = {}) =>
+  unlessAborted(send(path, options, signal), signal);
+
+async function send(path, { method = "GET", query = {}, body, key }, signal) {
   const url = new URL(path, BASE);
   for (const [name, value] of Object.entries(query))
     if (value !== null && value !== undefined) url.searchParams.set(name, value);
@@ -34,31 +46,35 @@ export async function request(path, { method = "GET", query = {}, body, key } = 
       body: body === undefined ? undefined : JSON.stringify(body),
       credentials: "same-origin",
       cache: "no-store",
+      signal,
     });
+    if (response.ok) return parseJson(await response.text());
   } catch {
     throw new ApiError(0, "The server does not answer.");
   }
-  if (!response.ok) throw await readError(response);
-  return parseJson(await response.text(), path.startsWith("audit/"));
+  throw await readError(response);
 }
 
-const LONG_NUMBER = /[:,[]\s*-?\d{16}/;
+/** Matches a JSON number that may not fit a double, such as `: 0.12345678901234567890` or `[1e400`. */
+const LONG_NUMBER = /[:,[]\s*-?(?:[\d.]{16}|[\d.]+e[+-]?\d{3})/i;
+const listDigits = (number) => number.replace(/e.*|\D/gi, "").replace(/^0+|0+$/g, "");
 
-/** Keep the digits of an integer that JavaScript would round, such as an id in an event's body, if the browser can. */
+/** Keep a number as it was written if JavaScript would round it. `JSON.stringify` writes it back unchanged. */
 const keepDigits = (key, value, context) =>
-  Number.isInteger(value) && !Number.isSafeInteger(value) && context ? JSON.rawJSON(context.source) : value;
+  typeof value === "number" && context && listDigits(context.source) !== listDigits(String(value))
+    ? JSON.rawJSON(context.source)
+    : value;
 
 /** Return null for what is not JSON: a proxy may answer with HTML. */
-export const parseJson = (text, exact = false) => {
+export const parseJson = (text) => {
   try {
-    return text ? JSON.parse(text, exact && LONG_NUMBER.test(text) ? keepDigits : undefined) : null;
+    return text ? JSON.parse(text, LONG_NUMBER.test(text) ? keepDigits : undefined) : null;
   } catch {
     return null;
   }
 };
 
 export const makeIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
-export const sleep = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
 /** Turn a 404 into null. */
 export function ignoreMissing(error) {
@@ -66,7 +82,7 @@ export function ignoreMissing(error) {
   return null;
 }
 
-/** Return the reason in an error response. */
+/** Return the reason in an error response. Native routes answer with a problem (RFC 9457), and others with an `error`. */
 export async function readError(response) {
   const body = parseJson(await response.text());
   return new ApiError(
@@ -87,11 +103,12 @@ export async function readPages(path, query = {}, onPage = () => true) {
   }
 }
 
-/** Return whether the server is ready. This needs no credential. */
+/** Return whether the server is ready, and when that was `checked`. This needs no credential. */
 export async function fetchHealth() {
-  try {
-    return await (await fetch(new URL("../../health/ready", BASE), { cache: "no-store" })).json();
-  } catch {
-    return { status: "away", reasons: { server: "it does not answer" } };
-  }
+  const screen = getScreenSignal();
+  const signal = AbortSignal.any([screen, AbortSignal.timeout(HEALTH_TIMEOUT)]);
+  const reading = fetch(new URL("../../health/ready", BASE), { cache: "no-store", signal }).then((response) => response.json());
+  const health = await unlessAborted(reading, screen).catch(() => null);
+  const away = { status: "away", reasons: { server: "it does not answer" } };
+  return { ...(typeof health?.status === "string" ? health : away), checked: Date.now() };
 }

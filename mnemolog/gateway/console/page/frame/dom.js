@@ -32,6 +32,20 @@ export const userText = (text) => h("bdi", { dir: "auto" }, String(text));
 /** Replace the children of an element; they are given as for `h`. */
 export const fill = (node, ...children) => node.replaceChildren(...h("div", children).childNodes);
 
+/** Call `redraw`, which replaces the content of `node`. Then restore the focus, and how far each list was scrolled. */
+export function keepPlace(node, redraw) {
+  const focused = node.contains(document.activeElement) ? document.activeElement : null;
+  const identify = (element) => `${element.closest("[data-id]")?.dataset.id} ${element.tagName} ${element.textContent}`;
+  const identity = focused && identify(focused);
+  const nameList = (list) => list.previousElementSibling?.textContent.split(":")[0];
+  const scrolled = new Map([...node.querySelectorAll("section > ul")].map((list) => [nameList(list), list.scrollTop]));
+  redraw();
+  for (const list of node.querySelectorAll("section > ul")) list.scrollTop = scrolled.get(nameList(list)) ?? 0;
+  if (!focused) return;
+  const successor = [...node.querySelectorAll(focused.tagName)].find((element) => identify(element) === identity);
+  (focused.isConnected ? focused : successor)?.focus({ preventScroll: true });
+}
+
 export const renderTime = (time) =>
   h("time", { datetime: new Date(time).toISOString(), title: formatTime(time, "full") }, formatRecent(time));
 

@@ -1,33 +1,35 @@
-/* The live log. After a lost connection, the next one delivers what was missed. Hidden pages have no connection. */
+/* Keep a screen up to date. After a lost connection, the next one delivers what was missed. Hidden pages have no connection. */
 
-import { ApiError, BASE, parseJson, readError, sleep } from "./api.js";
-import { hooks } from "./frame.js";
+import { BASE, isTransient, parseJson, readError, request } from "./api.js";
+import { hasRight, hooks } from "./frame.js";
+import { getScreenSignal, unlessAborted, wait, waitUntilVisible } from "./scope.js";
 
 const PAUSE = 1000;
+const REFRESH_PAUSE = 200;
+const POLL_PAUSE = 10_000;
+const erasures = new EventTarget();
 
-/** The feed has an entry for each erased item. Screens only reload after an erasure, so one entry per fact is enough. */
-function mergeErasures(entries) {
-  return entries.filter((entry, index) => {
-    const next = entries[index + 1];
-    return next?.stream !== entry.stream || next.version !== entry.version;
-  });
-}
+/** Return the place in the log where a feed begins. Call this before reading the data to show. */
+export const fetchLogCursor = async () =>
+  hasRight("auditor") ? (await request("audit/changes", { query: { limit: 1 } })).latest : null;
 
-/** Follow the log from a place until the screen is closed. `onLost` gets the time since when the connection is lost, or null. */
-export function followLog(after, query, onEntries, onLost = () => {}) {
-  let at = after,
-    lostSince = null,
-    controller = null,
-    stopped = false;
+/**
+ * Follow the log from a place. An erasure passes every filter, and has an entry for each item that it erases.
+ * `onLost` gets the time since when the connection is lost, or null.
+ */
+export async function followLog(after, query, onEntries, { onLost = () => {}, signal = getScreenSignal() } = {}) {
+  let cursor = after;
+  let lostSince = null;
+  let connection = null;
   const url = new URL("audit/changes", BASE);
   for (const [name, value] of Object.entries(query)) if (value) url.searchParams.set(name, value);
   async function connect() {
-    controller = new AbortController();
+    connection = new AbortController();
     const response = await fetch(url, {
-      headers: { "X-Console": "1", Accept: "text/event-stream", "Last-Event-ID": at },
+      headers: { "X-Console": "1", Accept: "text/event-stream", "Last-Event-ID": cursor },
       credentials: "same-origin",
       cache: "no-store",
-      signal: controller.signal,
+      signal: AbortSignal.any([signal, connection.signal]),
     });
     if (!response.ok) throw await readError(response);
     if (lostSince) {
@@ -36,54 +38,82 @@ export function followLog(after, query, onEntries, onLost = () => {}) {
     }
     const lines = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ""; ;) {
-      const { done, value } = await lines.read();
+      const { done, value } = await unlessAborted(lines.read(), signal);
       if (done) return;
       const events = (rest + value).split("\n\n");
       rest = events.pop();
       const entries = [];
-      for (const event of events) {
-        for (const line of event.split("\n")) {
-          if (line.startsWith("data: ")) entries.push(parseJson(line.slice(6), true));
-          if (line.startsWith("id: ")) at = line.slice(4);
-        }
+      for (const line of events.flatMap((event) => event.split("\n"))) {
+        if (line.startsWith("data: ")) entries.push(parseJson(line.slice(6)));
+        if (line.startsWith("id: ")) cursor = line.slice(4);
       }
-      if (entries.length && !stopped) onEntries(mergeErasures(entries));
+      if (entries.length) onEntries(entries);
     }
   }
-  async function run() {
-    while (!stopped) {
-      if (document.hidden) {
-        await new Promise((resolve) => {
-          document.addEventListener("visibilitychange", resolve, { once: true });
-        });
-        continue;
+  document.addEventListener("visibilitychange", () => document.hidden && connection?.abort(), { signal });
+  for (;;) {
+    await waitUntilVisible(signal);
+    try {
+      await unlessAborted(connect(), signal);
+    } catch (error) {
+      // After a restore, the screen may show data that no longer exists, so it is loaded again.
+      if (error.status === 401 || error.reason === "start-again") {
+        hooks.show();
+        return;
       }
+      if (!document.hidden && !lostSince) {
+        lostSince = Date.now();
+        onLost(lostSince);
+      }
+      await wait(PAUSE, signal);
+    }
+  }
+}
+
+/** Call `listener` whenever the screen has been refreshed because something was erased. */
+export const onErasure = (listener, signal = getScreenSignal()) => erasures.addEventListener("erasure", listener, { signal });
+
+/** Return a function that asks for `reload` to be run. Runs never overlap, and a failed one is repeated. */
+function createRefresher(reload) {
+  let isWanted = false;
+  let isRunning = false;
+  return async () => {
+    isWanted = true;
+    if (isRunning) return;
+    isRunning = true;
+    for (let pause = REFRESH_PAUSE; isWanted; ) {
+      await wait(pause);
+      isWanted = false;
+      const start = performance.now();
       try {
-        await connect();
+        await reload();
+        erasures.dispatchEvent(new Event("erasure"));
       } catch (error) {
-        if (stopped) return;
-        // After a restore, the screen may show data that no longer exists, so it is loaded again.
-        if (error instanceof ApiError && (error.status === 401 || error.reason === "start-again")) {
-          hooks.show();
-          return;
-        }
-        if (error instanceof ApiError && error.status < 429) throw error;
-        if (!document.hidden && !lostSince) {
-          lostSince = Date.now();
-          onLost(lostSince);
-        }
-        await sleep(PAUSE);
+        // Any other error is shown by loading the whole screen, which also removes the old data.
+        if (isTransient(error)) isWanted = true;
+        else hooks.show();
       }
+      pause = Math.max(PAUSE, performance.now() - start); // A long erasure must not keep the server busy with reloads.
     }
-  }
-  const hide = () => {
-    if (document.hidden) controller?.abort();
+    isRunning = false;
   };
-  document.addEventListener("visibilitychange", hide);
-  hooks.leave.push(() => {
-    stopped = true;
-    controller?.abort();
-    document.removeEventListener("visibilitychange", hide);
-  });
-  run();
+}
+
+/**
+ * Call `reload` when data on the screen may have been erased. `cursor` is from `fetchLogCursor`.
+ *
+ * With the auditor right, `isAffected` is asked about each batch of entries that match `query` or are erasures. Without
+ * that right there is no feed, so `hasChanged` is polled.
+ */
+export async function watchErasures(cursor, reload, { query = { what: "erased" }, isAffected, hasChanged } = {}) {
+  const refresh = createRefresher(reload);
+  if (cursor !== null) {
+    followLog(cursor, query, (entries) => (isAffected?.(entries) ?? true) && refresh());
+    return;
+  }
+  document.addEventListener("visibilitychange", () => document.hidden || refresh(), { signal: getScreenSignal() });
+  for (;;) {
+    await wait(POLL_PAUSE);
+    if (!document.hidden && ((await hasChanged?.().catch((error) => !isTransient(error))) ?? true)) refresh();
+  }
 }

@@ -20,6 +20,22 @@ const STYLES = {
 const formats = {};
 
 export const plural = (n, one, many = `${one}s`) => `${n.toLocaleString("en")} ${n === 1 ? one : many}`;
+
+const NOUNS = {
+  memories: ["memory", "memories"],
+  messages: ["message"],
+  events: ["event"],
+  conversations: ["conversation"],
+  sessions: ["session"],
+  spaces: ["memory space"],
+};
+
+/** Return counts as words, such as "1 memory and 2 events", or "" if all are zero. */
+export function describeCounts(counts) {
+  const parts = Object.entries(NOUNS).flatMap(([kind, noun]) => (counts[kind] ? [plural(counts[kind], ...noun)] : []));
+  return new Intl.ListFormat("en-GB").format(parts);
+}
+
 export const shorten = (text, length = 400) =>
   text.length > length ? `${[...text.slice(0, length)].slice(0, -1).join("")}…` : text;
 

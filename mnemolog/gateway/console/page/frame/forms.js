@@ -1,18 +1,19 @@
 /* Parts of dialogs and forms. A request that fails leaves the input as it is, with the reason beside it. */
 
-import { $, fill, h, showToast, userText } from "./dom.js";
-import { hooks, route, saveRoute } from "./frame.js";
+import { renderClose } from "./dialog.js";
+import { $, fill, h, keepPlace, showToast, userText } from "./dom.js";
+import { route, saveRoute } from "./frame.js";
+import { createRestarter, unlessAborted } from "./scope.js";
 
 export const renderError = (error) => h("p.note.bad", { role: "alert" }, userText(error.message));
 export const renderField = (label, control) => h("label.field", h("span", label), control);
-export const renderClose = (label) =>
-  h("button", { type: "button", onclick: (event) => event.target.closest("dialog").close() }, label);
 
 /** Create a dialog's form. Its `button` is disabled while `submit` runs. */
 export function createForm(content, button, submit) {
   const problem = h("div", { hidden: true });
   async function onsubmit(event) {
     event.preventDefault();
+    const focused = document.activeElement;
     button.disabled = problem.hidden = true;
     try {
       await submit();
@@ -21,30 +22,30 @@ export function createForm(content, button, submit) {
       problem.hidden = false;
     }
     button.disabled = false;
+    if (focused === button && button.isConnected && document.activeElement === document.body) button.focus();
   }
   return h("form.card", { onsubmit }, content, problem, h("div.end", renderClose("Cancel"), button));
 }
 
-/** Show the result of a dialog. The screen is loaded again when that is closed. */
-export function showResult(dialog, title, ...content) {
-  if (!dialog.open) {
-    hooks.show();
-    return;
-  }
-  const done = renderClose("Done");
-  fill(dialog, h("div.card", h("h2", title), content, h("div.end", done)));
-  dialog.addEventListener("close", hooks.show);
-  done.focus({ preventScroll: true });
-}
+const loaders = new WeakMap();
 
 /** Return an element that shows what `load` returns, or why it has failed. */
 export function renderLater(load) {
   const area = h("div.later-content", h("p.quiet.loading", { role: "status" }, "Loading…"));
-  load().then(
-    (content) => fill(area, content),
-    (error) => fill(area, renderError(error)),
-  );
+  const restart = createRestarter();
+  const reload = () =>
+    unlessAborted(load(), restart()).then(
+      (content) => keepPlace(area, () => fill(area, content)),
+      (error) => fill(area, renderError(error)),
+    );
+  loaders.set(area, reload);
+  reload();
   return area;
+}
+
+/** Load the details in the pane again, but leave its fields as they are. */
+export function reloadPane() {
+  for (const area of $("pane").querySelectorAll(".later-content")) loaders.get(area)();
 }
 
 /** Create a search field for the query in the address. */
@@ -67,7 +68,7 @@ export function createSearch(label, onSearch) {
 }
 
 /** Create a button that loads another page and then redraws the list. After an error, the button can be used again. */
-export function createMoreButton(label, load, redraw) {
+export function createMoreButton(label, load, redraw = () => {}) {
   const button = h("button.little", { "data-more": true, onclick }, label);
   async function onclick() {
     button.disabled = true;

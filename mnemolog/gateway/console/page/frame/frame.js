@@ -12,17 +12,8 @@ export const mayAdd = () => session.limit !== "reader";
 export const mayChange = () => !session.limit;
 /** Whether this session may read the log and sessions, but not the screens of users. */
 export const isAuditorOnly = () => hasRight("auditor") && !hasRight("program") && !hasRight("person");
-/** The keyboard actions of the current screen; `show` draws it again, `leave` ends its work. */
-export const hooks = { show: () => {}, step: null, out: () => {}, leave: [] };
-
-/** Return a function that tells whether the screen that is being loaded is still wanted. */
-export function trackScreen() {
-  let current = true;
-  hooks.leave.push(() => {
-    current = false;
-  });
-  return () => current;
-}
+/** What the frame's controls call: `show` loads the screen again, `step` moves in time, `out` signs out, `help` lists the keys. */
+export const hooks = { show: () => {}, step: null, out: () => {}, help: () => {} };
 
 /** Return the past time that is shown, for a request. The log counts microseconds, so it is the millisecond's last. */
 export const formatShownTime = () =>
@@ -122,7 +113,7 @@ export function showNavigation() {
     h(
       "span.row",
       h("button.link", { onclick: toggleTheme }, "Theme"),
-      h("button.link", { onclick: showShortcuts }, "Shortcuts"),
+      h("button.link", { onclick: () => hooks.help() }, "Shortcuts"),
     ),
     h(
       "span.row",
@@ -144,7 +135,7 @@ export function showPastBanner() {
     );
 }
 
-function returnToNow() {
+export function returnToNow() {
   route.at = null;
   saveRoute();
   hooks.show();
@@ -178,82 +169,6 @@ function toggleTheme() {
   }
 }
 
-export function openDialog(name, content) {
-  const box = h("dialog", { "aria-label": name, onclose: () => box.remove() }, content);
-  addEventListener("hashchange", () => box.close(), { once: true });
-  document.body.append(box);
-  box.showModal();
-  return box;
-}
-
-function showShortcuts() {
-  const lines = [
-    ["/", "search"],
-    ["j  k", "next, previous line"],
-    ["Enter", "open"],
-    ["[  ]", "previous, next change in time"],
-    ["n", "back to now"],
-    ["Esc", "close details"],
-    ["g p", "users"],
-    ["g l", "log"],
-    ["g e", "erasures"],
-    ["g s", "system"],
-    ["?", "this list"],
-  ];
-  const box = openDialog(
-    "Shortcuts",
-    h(
-      "div.card",
-      h("h2", "Shortcuts"),
-      h(
-        "dl.facts",
-        lines.map(([key, what]) => [
-          h(
-            "dt",
-            key.split(/\s+/).map((one) => [h("kbd", one), " "]),
-          ),
-          h("dd", what),
-        ]),
-      ),
-      h("div.end", h("button.main", { onclick: () => box.close() }, "Close")),
-    ),
-  );
-}
-
-let afterG = false;
-document.addEventListener("keydown", (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
-  const typing = event.target.matches?.("input:not([type=range]), select, textarea"),
-    line = $("main").querySelector("[role=row][tabindex='0'], [role=option][tabindex='0']");
-  const down = event.key === "ArrowDown" ? !typing || event.target.type === "search" : event.key === "j" && !typing;
-  if (down && line && !event.target.closest?.("[role=row], [role=option], input[type=range]")) {
-    event.preventDefault();
-    line.focus();
-    return;
-  }
-  if (event.key === "Escape") {
-    if (typing) event.target.blur();
-    else if (!$("pane").hidden) closePane();
-    return;
-  }
-  if (typing || $("rail").hidden) return;
-  const place = { p: "people", l: "log", e: "erasures", s: "system" }[event.key];
-  if (afterG && place) {
-    navigate([place], { at: null });
-    afterG = false;
-    return;
-  }
-  afterG = event.key === "g";
-  if (event.key === "/") {
-    event.preventDefault();
-    const field = $("search") ?? $("filter");
-    field?.focus();
-    field?.select();
-  }
-  if (event.key === "[" || event.key === "]") hooks.step?.(event.key === "[" ? -1 : 1);
-  if (event.key === "n" && route.at !== null) returnToNow();
-  if (event.key === "?") showShortcuts();
-});
 try {
   if (localStorage.getItem("theme")) document.documentElement.dataset.theme = localStorage.getItem("theme");
 } catch {

@@ -11,7 +11,7 @@ export function takeLinkCode() {
   return found?.[1] ?? null;
 }
 
-export const signIn = (body) => request("session", { method: "POST", body });
+export const signIn = (body) => request("session", { method: "POST", body, signal: null });
 
 const PENDING = "sign-in";
 const readPending = () => {

@@ -1,124 +1,120 @@
 /* Hidden data that will be erased, erasures with their progress, and the retention policy. */
 
-import { request, sleep } from "../frame/api.js";
-import { $, downloadJson, fill, h, renderSection } from "../frame/dom.js";
-import { formatActor, formatMoment, formatTime, plural } from "../frame/format.js";
-import { explainAuditor, hasRight, showPane } from "../frame/frame.js";
+import { ignoreMissing, isTransient, request } from "../frame/api.js";
+import { $, downloadJson, fill, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
+import { describeCounts, formatActor, formatMoment, formatTime, plural } from "../frame/format.js";
+import { createMoreButton, createSearch, renderError } from "../frame/forms.js";
+import { explainAuditor, hasRight, route, showPane } from "../frame/frame.js";
+import { createRestarter, wait } from "../frame/scope.js";
 
 const PAUSE = 1000,
   KINDS = {
-    event: ["deleted message", "deleted messages"],
+    event: ["deleted event", "deleted events"],
     session: ["deleted session", "deleted sessions"],
     space: ["deleted memory space", "deleted memory spaces"],
     memory: ["memory", "memories"],
     owner: ["agent's memory of a user", "agents' memories of users"],
   };
+const ID = /^[0-9a-f-]{36}$/i;
 const DELAYS = { hold: "Waiting for a legal hold to be released.", lag: "Waiting for earlier writes to be processed." };
 
 /** Say when the next sweep is, and what it takes. */
-export function describeSweep(sweep) {
-  const takes = [
-    [sweep.memories, "memory", "memories"],
-    [sweep.messages, "message"],
-    [sweep.events, "event"],
-  ]
-    .filter(([n]) => n)
-    .map((one) => plural(...one))
-    .join(" and ");
-  return `${formatMoment(sweep.at)}; ${takes || "nothing"} will be due`;
-}
+export const describeSweep = (sweep) => `${formatMoment(sweep.at)}; ${describeCounts(sweep) || "nothing"} will be due`;
 
 export async function showErasures() {
   if (!hasRight("auditor")) {
-    $("main").replaceChildren(h("div.empty", h("h1", "Erasures"), explainAuditor("This list")));
+    fill($("main"), h("div.empty", h("h1", "Erasures"), explainAuditor("This list")));
     return;
   }
-  const at = location.hash,
-    [found, overview, policy] = await Promise.all([
-      request("audit/erasures"),
-      request("audit/overview"),
-      request("v1/admin/retentionConfig"),
-    ]);
-  if (location.hash !== at) return;
-  // Erasing a person also erases each agent's data, and the log does not say which of these erasures belong together.
-  const people = h("ul.checks"),
-    parts = h("ul.checks");
-  const partsArea = h(
-    "details",
-    { hidden: true, open: !found.items.some(({ kind }) => kind === "person") },
-    h("summary", "By agent"),
-    h("p.quiet.small", "Each of these erased one agent’s data of a user, alone or as a step of erasing the user."),
-    parts,
-  );
-  function append(erasures) {
-    for (const erasure of erasures) (erasure.kind === "person" ? people : parts).append(renderErasure(erasure));
-    partsArea.hidden = !parts.hasChildNodes();
+  const [found, overview, policy] = await Promise.all([
+    request("audit/erasures"),
+    request("audit/overview"),
+    request("v1/admin/retentionConfig"),
+  ]);
+  const list = h("div.goes");
+  const restartDetails = createRestarter();
+  const restartSearch = createRestarter();
+  const renderList = (erasures) => h("ul.checks", erasures.map((one) => renderErasure(one, (id) => showErasure(id, restartDetails()))));
+
+  async function loadOlder() {
+    const { items, next } = await request("audit/erasures", { query: { before: found.next } });
+    Object.assign(found, { items: [...found.items, ...items], next });
   }
-  append(found.items);
-  let next = found.next;
-  const more = h(
-    "button.little",
-    {
-      hidden: next === null,
-      onclick: async () => {
-        const page = await request("audit/erasures", { query: { before: next } });
-        append(page.items);
-        next = page.next;
-        more.hidden = next === null;
-      },
-    },
-    "Show older",
-  );
-  const kept = (days) => (days === null || days === undefined ? "until somebody erases them" : plural(days, "day"));
-  $("main").replaceChildren(
+  function draw(named = null) {
+    const wanted = route.q.toLowerCase();
+    const matches = named ? [named] : found.items.filter(({ id, actor }) => `${id} ${actor}`.toLowerCase().includes(wanted));
+    // Erasing a person also erases each agent's data, and the log does not say which of these erasures belong together.
+    const people = matches.filter(({ kind }) => kind === "person");
+    const parts = matches.filter(({ kind }) => kind !== "person");
+    const isOpen = list.querySelector("details")?.open || !people.length;
+    const none = found.next ? "None of the loaded erasures matches." : "No erasure matches.";
+    fill(
+      list,
+      matches.length ? renderList(people) : h("p.quiet.small", route.q ? none : "Nobody has been erased yet."),
+      parts.length > 0 &&
+        h(
+          "details",
+          { open: isOpen },
+          h("summary", "By agent"),
+          h("p.quiet.small", "Each of these erased one agent’s data of a user, alone or as a step of erasing the user."),
+          renderList(parts),
+        ),
+      found.next && !named && h("div", createMoreButton("Show older", loadOlder, draw)),
+    );
+  }
+  /** Filter the loaded erasures. A whole id is also looked up, so that it is found however old it is. */
+  function search() {
+    const signal = restartSearch();
+    draw();
+    if (ID.test(route.q) && found.next)
+      request(`audit/erasures/${route.q}`, { signal }).catch(ignoreMissing).then(draw, (error) => showToast(error.message));
+  }
+
+  fill(
+    $("main"),
     h(
       "div.page",
       h("h1", "Erasures"),
       h(
         "section",
         h("h2", "Hidden, and not yet erased"),
-        found.waiting.length
-          ? h(
-              "ul.checks",
-              found.waiting.map((one) =>
-                h(
-                  "li",
-                  h("span.sign.warn.tiny", { "aria-hidden": "true" }, "…"),
-                  h("b", plural(one.count, ...(KINDS[one.kind] ?? [one.kind]))),
-                  h(
-                    "span.quiet",
-                    `hidden since ${formatMoment(one.since)}; erasure begins ${Date.parse(one.ends) < Date.now() ? "now" : `on ${formatTime(Date.parse(one.ends), "week")}`}`,
-                  ),
-                ),
-              ),
-            )
-          : h("p.quiet.small", "Nothing is waiting."),
+        found.waiting.length ? h("ul.checks", found.waiting.map(renderWaiting)) : h("p.quiet.small", "Nothing is waiting."),
       ),
       h(
         "section",
         h("h2", "Erased"),
         h("p.quiet.small", "The log records when an erasure happened and who asked for it, but not whose data it was."),
-        found.items.length ? [people, partsArea] : h("p.quiet.small", "Nobody has been erased yet."),
-        more,
+        createSearch("An erasure’s id, or who asked for it", search),
+        list,
       ),
-      h(
-        "section",
-        h("h2", "Retention"),
-        h(
-          "dl.facts",
-          h("dt", "Messages"),
-          h("dd", kept(policy.messageDays)),
-          h("dt", "Memories"),
-          h("dd", kept(policy.memoryDays)),
-          h("dt", "Next sweep"),
-          h("dd", describeSweep(overview.nextSweep)),
-        ),
-      ),
+      h("section", h("h2", "Retention"), renderRetention(policy, overview.nextSweep)),
     ),
+  );
+  search();
+}
+
+function renderWaiting({ kind, count, since, ends }) {
+  const begins = Date.parse(ends) < Date.now() ? "now" : `on ${formatTime(Date.parse(ends), "week")}`;
+  return h(
+    "li",
+    h("span.sign.warn.tiny", { "aria-hidden": "true" }, "…"),
+    h("b", plural(count, ...(KINDS[kind] ?? [kind]))),
+    h("span.quiet", `hidden since ${formatMoment(since)}; erasure begins ${begins}`),
   );
 }
 
-function renderErasure(one) {
+function renderRetention({ messageDays, memoryDays, eventDays = {} }, sweep) {
+  const describeDays = (days) => (days === null || days === undefined ? "until somebody erases them" : plural(days, "day"));
+  const rules = Object.entries(eventDays).map(([type, days]) => h("li", h("span.chip", userText(type)), " ", describeDays(days)));
+  return renderProperties([
+    ["Messages", describeDays(messageDays)],
+    ["Memories", describeDays(memoryDays)],
+    ["Events", rules.length ? h("ul", rules, h("li", `Other types: ${describeDays(messageDays)}`)) : describeDays(messageDays)],
+    ["Next sweep", describeSweep(sweep)],
+  ]);
+}
+
+function renderErasure(one, showDetails) {
   const what = one.kind === "person" ? "A user" : "One agent’s data of a user",
     size = one.things === null ? "" : `${plural(one.things, "record")}, `;
   return h(
@@ -132,11 +128,13 @@ function renderErasure(one) {
     h(
       "span.quiet",
       `${size}${one.time ? formatMoment(one.time) : ""}${one.actor ? `, by ${formatActor(one.actor)}` : ""}`,
+      h("br"),
+      h("span.mono", one.id),
     ),
     h(
       "button.little",
       {
-        onclick: () => showErasure(one.id),
+        onclick: () => showDetails(one.id),
         "aria-label": `Details of the erasure of ${one.time ? formatMoment(one.time) : "now"}`,
       },
       "Details",
@@ -181,34 +179,34 @@ function renderRemains(remains) {
   );
 }
 
-/** Poll an erasure until it is done, or until `isWanted` returns false. */
-export async function pollErasure(id, onProgress, isWanted) {
+/** Poll an erasure until it is done, and return its last state. */
+export async function pollErasure(id, onProgress, signal) {
   // Each request inspects the stores, and an erasure may wait for hours.
-  for (let pause = PAUSE; isWanted(); pause = Math.min(pause * 1.1, 30 * PAUSE)) {
+  for (let pause = PAUSE; ; pause = Math.min(pause * 1.1, 30 * PAUSE)) {
     try {
-      const now = await request(`audit/erasures/${id}`);
+      const now = await request(`audit/erasures/${id}`, { signal });
       onProgress(now);
       if (now.state === "gone") return now;
     } catch (error) {
-      if (error.status && error.status < 429) throw error;
-    } // the server is unavailable; the erasure continues later
-    await sleep(pause);
+      if (!isTransient(error)) throw error;
+    }
+    await wait(pause, signal);
   }
-  return null;
 }
 
-/** Offer the signed receipt of an erasure. */
-export function offerReceipt(id) {
+/** Offer the signed receipt of an erasure, or of the `event` or the whole `conversation` with this id. */
+export function offerReceipt({ id, ...query }) {
   const area = h("div.goes", { role: "status" }),
-    file = `erasure-${id}.json`;
+    file = `erasure-${id}${"event" in query ? `-${query.event}` : ""}.json`;
   const make = h(
     "button",
     {
       onclick: async () => {
+        const signal = make.closest("dialog")?.signal;
         make.disabled = true;
         area.replaceChildren(h("p", h("span.wait.inline"), "Checking what remains"));
         try {
-          const receipt = await request(`audit/erasures/${id}/receipt`);
+          const receipt = await request(`audit/erasures/${id}/receipt`, { query, signal });
           downloadJson(file, receipt);
           area.replaceChildren(
             ...(receipt.remains.length
@@ -232,13 +230,13 @@ export function offerReceipt(id) {
   return h("div.goes", h("p.quiet.small", "The receipt is signed, and has no name in it."), h("div", make), area);
 }
 
-async function showErasure(id) {
-  const area = h("div.goes", { role: "status" }),
-    mine = [h("dl.facts", h("dt", "Erasure"), h("dd.mono", id)), area];
-  showPane(mine, "Erasure");
-  await pollErasure(
-    id,
-    (now) => fill(area, renderProgress(now), now.state === "gone" && [h("p", "Nothing is left."), offerReceipt(id)]),
-    () => area.isConnected,
-  );
+function showErasure(id, signal) {
+  const area = h("div.goes", { role: "status" });
+  const closed = new AbortController();
+  showPane([renderProperties([["Erasure", h("span.mono", id)]]), area], "Erasure");
+  function draw(now) {
+    if (!area.isConnected) closed.abort();
+    fill(area, renderProgress(now), now.state === "gone" && [h("p", "Nothing is left."), offerReceipt({ id })]);
+  }
+  pollErasure(id, draw, AbortSignal.any([signal, closed.signal])).catch((error) => fill(area, renderError(error)));
 }

@@ -3,7 +3,7 @@
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
-import { formatActor, formatTime, plural } from "../frame/format.js";
+import { describeCounts, formatActor, formatTime, plural } from "../frame/format.js";
 import { hasRight, isAuditorOnly, makeLink, mayChange, showPane } from "../frame/frame.js";
 import { undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
@@ -18,21 +18,15 @@ const VERBS = {
   "message-withdrawn": "withdrawn",
   "message-reinstated": "reinstated",
   "memory-updated": "changed",
-  "memory-deleted": "deleted",
   "message-added": "message added",
   "event-appended": "event added",
   "event-updated": "changed",
-  "event-deleted": "deleted",
   "session-created": "opened",
   "session-updated": "changed",
-  "session-deleted": "deleted",
   "space-created": "opened",
   "space-updated": "changed",
-  "space-deleted": "deleted",
   "erased-fact": "erased",
-  erased: "erased",
   "retention-set": "set",
-  "person-held": "held",
 };
 /** The kinds of entries for the filter, with their names in the log. */
 export const KINDS = {
@@ -48,15 +42,25 @@ export const KINDS = {
     "token-revoked",
     "key-created",
     "key-revoked",
+    "signed-out",
     "retention-set",
+    "person-held",
+    "person-released",
   ],
 };
+/** The words for the server's `meaning.action`. */
+const ACTIONS = { held: "hold placed", released: "hold released" };
+const ITEMS = { person: "A user", owner: "One agent’s data of a user", space: "A memory space", event: "An event" };
+
+/** Return the name under which the server's filter finds an entry. */
+export const nameKind = ({ what, meaning }) => (meaning?.action === "released" ? "person-released" : what);
 const marksUnread = (entry) => entry.changes?.some(({ field, after }) => field === "unread" && after);
 /** Learning marks each message that it has read, which changes nothing of the message. */
 export const isReadMark = (entry) => entry.what === "message-read" && !marksUnread(entry);
 
 export function describeAction(entry) {
   if (marksUnread(entry)) return "to be learned again";
+  if (entry.meaning) return ACTIONS[entry.meaning.action] ?? entry.meaning.action;
   return VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
 }
 
@@ -79,10 +83,14 @@ function renderEvent({ type, body }) {
   return h("span", type && [h("span.chip", userText(type)), " "], body && userText(text));
 }
 
-function describeExpiry(subjects) {
-  const count = subjects.filter((subject) => subject.startsWith("event/")).length;
-  if (!count) return "Session expired";
-  return `${plural(count, "event")} expired${count < subjects.length ? ", with the session" : ""}`;
+function describeMeaning({ action, item, counts = {}, records }, set) {
+  const subject = ITEMS[item] ?? `A ${item}`;
+  if (action === "held") return ["Legal hold", set.reason?.after && [": ", userText(set.reason.after)]];
+  if (action === "released") return "A legal hold was released";
+  if (action === "hidden") return "Deleted content, not yet erased";
+  if (action === "deleted") return `${subject} was deleted, and will be erased`;
+  if (item === "person") return `${subject} erased, with ${plural(records, "record")}`;
+  return `${describeCounts(counts) || subject} ${action}`;
 }
 
 /** Return the text of an entry; for a change, the differences. */
@@ -90,11 +98,12 @@ export function renderFactText(entry) {
   const set = Object.fromEntries(entry.changes.map((one) => [one.field, one])),
     text = set.content ?? set.description;
   const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
+  if (entry.meaning) return h("span.quiet", describeMeaning(entry.meaning, set));
   if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
-  if (entry.expired) return h("span.quiet", describeExpiry(Object.keys(entry.expired)));
+  if (entry.what === "signed-out") return h("span.quiet", "A session in the console");
+  if (entry.what.endsWith("-revoked")) return h("span.quiet", Object.entries(entry.fields).map(([name, id]) => [`${name}: `, userText(id)]));
   if (entry.what.startsWith("event-") && (entry.fields?.type || entry.fields?.body)) return renderEvent(entry.fields);
   if (entry.fields?.named) return h("span", h("span.quiet", "session: "), userText(entry.fields.deduplication_key));
-  if (entry.took) return h("span.quiet", `${plural(entry.took, "record")} erased (${kind})`);
   if (entry.what === "message-added") return renderMessage(set.role?.after, text?.after, entry.calls);
   if (typeof text?.before === "string" && typeof text.after === "string") return renderDiff(text.before, text.after);
   if (typeof text?.after === "string") return userText(text.after);
@@ -164,7 +173,7 @@ export function showFact(entry) {
               "Undo…",
             ),
         ),
-      entry.took > 0 && offerReceipt(id),
+      entry.meaning?.receipt && offerReceipt(entry.meaning.receipt),
     ],
     `Entry by ${formatActor(entry.actor)}`,
   );

@@ -1,8 +1,9 @@
 /* Fold the many entries that one erasure leaves in the log, so that they do not push other activity off the screen. */
 
 import { h, renderProperties } from "../frame/dom.js";
-import { formatActor, formatTime, plural } from "../frame/format.js";
+import { describeCounts, formatActor, formatTime, plural } from "../frame/format.js";
 import { showPane } from "../frame/frame.js";
+import { identifyEntry } from "./rows.js";
 
 const ERASER = "worker/eraser";
 const FEWEST_ENTRIES = 3;
@@ -11,12 +12,11 @@ const ERASER_PAUSE = 60_000;
 const REQUEST_PAUSE = 1_000;
 
 /** Return the name of the run that an entry may belong to, or null if the entry always has its own row. */
-function nameRun({ what, actor, took, expired }) {
-  if (what === "erased-fact") return what;
-  return !expired && (took || what.endsWith("-deleted")) ? `${took ? "erased" : "deleted"} ${actor}` : null;
+function nameRun({ what, actor, meaning }) {
+  if (what === "erased-fact") return meaning?.action ?? what;
+  const isStep = ["erased", "deleted"].includes(meaning?.action) && !["person", "owner"].includes(meaning.item);
+  return isStep ? `${meaning.action} ${actor}` : null;
 }
-
-export const identifyEntry = ({ stream, version, subject }) => `${stream}@${version} ${subject}`;
 
 /**
  * Return the rows for entries that are newest first. A run becomes one row at the place of its newest entry, even if
@@ -40,18 +40,13 @@ export function foldErasures(entries, unfolded) {
   });
 }
 
-export function renderFoldedText({ what, took, folded }) {
-  if (what === "erased-fact") return h("span.quiet", `Erased content (${plural(folded.length, "entry", "entries")})`);
-  const streams = new Set(folded.map(({ stream }) => stream));
-  const counts = new Map();
-  for (const stream of streams) {
-    const kind = stream.split("/").at(-2).replace("group", "conversation");
-    counts.set(kind, (counts.get(kind) ?? 0) + 1);
-  }
-  const kinds = [...counts].map(([kind, count]) => plural(count, kind, kind === "memory" ? "memories" : undefined));
-  const records = folded.reduce((sum, entry) => sum + (entry.took ?? 0), 0);
-  const total = took ? `${plural(records, "record")} erased` : plural(folded.length, "deletion");
-  return h("span.quiet", `${total} (${kinds.join(", ")})`);
+export function renderFoldedText({ what, meaning, folded }) {
+  const content = meaning ? "Deleted content, not yet erased" : "Erased content";
+  if (what === "erased-fact") return h("span.quiet", `${content} (${plural(folded.length, "entry", "entries")})`);
+  const counts = {};
+  for (const entry of folded)
+    for (const [kind, count] of Object.entries(entry.meaning.counts)) counts[kind] = (counts[kind] ?? 0) + count;
+  return h("span.quiet", `${describeCounts(counts) || "Data"} ${meaning.action}`);
 }
 
 /** Show a folded row's details, with a button that calls `unfold`. */

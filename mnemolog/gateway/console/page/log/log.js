@@ -1,13 +1,15 @@
 /* The log, newest first. Scrolling loads older entries, and new ones appear at the top. */
 
 import { request } from "../frame/api.js";
-import { $, h, userText } from "../frame/dom.js";
+import { $, fill, h, userText } from "../frame/dom.js";
 import { followLog } from "../frame/feed.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
-import { explainAuditor, hasRight, navigate, route, saveRoute, showPane } from "../frame/frame.js";
+import { explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { createRestarter, wait } from "../frame/scope.js";
 import { createTable } from "../frame/table.js";
-import { KINDS, describeAction, renderFactText, showFact } from "./facts.js";
-import { foldErasures, identifyEntry, renderFoldedText, showFolded } from "./folding.js";
+import { KINDS, describeAction, nameKind, renderFactText, showFact } from "./facts.js";
+import { foldErasures, renderFoldedText, showFolded } from "./folding.js";
+import { identifyEntry, Rows } from "./rows.js";
 
 const PAGE = 200,
   LONGEST_PAGE = 1000,
@@ -15,24 +17,54 @@ const PAGE = 200,
   DEBOUNCE = 300,
   ENOUGH = 40,
   DAY = 86_400_000;
+const KIND_LABELS = [
+  ["", "Everything"],
+  ["learned", "Memories added"],
+  ["changed", "Changed"],
+  ["retired", "Retired or restored"],
+  ["said", "Messages and events"],
+  ["deleted", "Deleted"],
+  ["access", "Access and policy"],
+];
+
+const formatWhen = (time) =>
+  time > Date.now() - DAY
+    ? [formatTime(time, "second")]
+    : [formatTime(time, "day"), h("span.wide-only", ` ${formatTime(time, "clock")}`)];
+
+const renderCells = (entry) => [
+  h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, formatWhen(Date.parse(entry.time))),
+  h("span", describeAction(entry)),
+  h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
+  h("span", entry.folded ? renderFoldedText(entry) : renderFactText(entry)),
+  h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
+];
+
+/** Return whether an entry gets a row. The server has applied the filter, except to the erasures in the feed. */
+function matches(entry, kinds, text) {
+  if (entry.meaning?.action === "bookkeeping") return false;
+  if (!entry.took) return true;
+  const names = [entry.stream, entry.subject, entry.actor, entry.command];
+  return (!kinds || kinds.includes(nameKind(entry))) && names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
+}
 
 export async function showLog(kind = "") {
   if (!hasRight("auditor")) {
-    $("main").replaceChildren(h("div.empty", h("h1", "Log"), explainAuditor("The log")));
+    fill($("main"), h("div.empty", h("h1", "Log"), explainAuditor("The log")));
     return;
   }
-  const at = location.hash,
-    query = { what: (KINDS[kind] ?? []).join(","), find: route.q };
-  let rows = [],
-    shown = [],
-    fresh = [],
-    next,
-    busy = false,
-    paused = false;
+  const restartSearch = createRestarter();
+  const restartTyping = createRestarter();
   const unfolded = new Set();
-  const count = h("span.sub.small.num", { role: "status" }),
-    state = h("span.small.quiet", { role: "status" }),
-    none = h("div.empty", { hidden: true }, h("p", "No entries match."), h("p.small", "Erased text cannot be found."));
+  /** The current search: its `query`, `signal` and `rows`, the cursor `next` of older rows, and whether it `isLoading` them. */
+  let search = null;
+  let lines = [];
+  let opened = null;
+  let isPaused = false;
+
+  const count = h("span.sub.small.num", { role: "status" });
+  const state = h("span.small.quiet", { role: "status" });
+  const none = h("div.empty", { hidden: true }, h("p", "No entries match."), h("p.small", "Erased text cannot be found."));
   const filter = h("input.wide", {
     type: "search",
     id: "filter",
@@ -40,161 +72,126 @@ export async function showLog(kind = "") {
     maxlength: 200,
     placeholder: "Words, a user, an agent, an id",
     "aria-label": "Filter the log",
-    oninput: () => {
-      clearTimeout(filter.timer);
-      filter.timer = setTimeout(() => {
-        route.q = filter.value.trim();
-        saveRoute();
-        showLog(kind).then(() => $("filter")?.focus());
-      }, DEBOUNCE);
-    },
+    oninput: () => wait(DEBOUNCE, restartTyping()).then(changeFilter),
   });
   const kinds = h(
     "select",
-    {
-      "aria-label": "What happened",
-      onchange: () => navigate(["log", ...(kinds.value ? [kinds.value] : [])], { q: route.q, at: null }),
-    },
-    [
-      ["", "Everything"],
-      ["learned", "Memories added"],
-      ["changed", "Changed"],
-      ["retired", "Retired or restored"],
-      ["said", "Messages and events"],
-      ["deleted", "Deleted"],
-      ["access", "Access and policy"],
-    ].map(([value, name]) => h("option", { value, selected: value === kind }, name)),
+    { "aria-label": "What happened", onchange: changeFilter },
+    KIND_LABELS.map(([value, name]) => h("option", { value, selected: value === kind }, name)),
   );
-  const pauseButton = h(
-    "button",
-    {
-      "aria-pressed": "false",
-      onclick: () => {
-        paused = !paused;
-        pauseButton.setAttribute("aria-pressed", String(paused));
-        pauseButton.textContent = paused ? "Resume" : "Pause";
-        show();
-      },
-    },
-    "Pause",
-  );
+  const pauseButton = h("button", { "aria-pressed": "false", onclick: togglePause }, "Pause");
   const pill = h("button.main.more", {
     hidden: true,
     onclick: () => {
       table.body.scrollTop = 0;
-      show(true);
+      draw(true);
     },
   });
-  const when = (time) =>
-    time > Date.now() - DAY
-      ? [formatTime(time, "second")]
-      : [formatTime(time, "day"), h("span.wide-only", ` ${formatTime(time, "clock")}`)];
-  const table = createTable(
-    "log",
-    [h("span", "When"), h("span", "What"), h("span", "User"), h("span", "Text"), h("span.opt", "By")],
-    shown,
-    (entry) => [
-      h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, when(Date.parse(entry.time))),
-      h("span", describeAction(entry)),
-      h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
-      h("span", entry.folded ? renderFoldedText(entry) : renderFactText(entry)),
-      h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
-    ],
-    (entry) => (entry.folded ? showFolded(entry, () => unfold(entry.folded)) : showFact(entry)),
-    () => loadOlder(),
-  );
+  const heads = [h("span", "When"), h("span", "What"), h("span", "User"), h("span", "Text"), h("span.opt", "By")];
+  const table = createTable("log", heads, lines, renderCells, open, loadOlder);
+  table.body.addEventListener("scroll", () => search.rows.fresh.length && table.body.scrollTop < TOP && draw());
 
-  function unfold(entries) {
-    for (const entry of entries) unfolded.add(identifyEntry(entry));
+  function togglePause() {
+    isPaused = !isPaused;
+    pauseButton.setAttribute("aria-pressed", String(isPaused));
+    pauseButton.textContent = isPaused ? "Resume" : "Pause";
+    draw();
+  }
+
+  function open(line) {
+    opened = line.folded ? null : line;
+    if (opened) showFact(line);
+    else
+      showFolded(line, () => {
+        for (const entry of line.folded) unfolded.add(identifyEntry(entry));
+        showPane(null);
+        draw();
+      });
+  }
+
+  function closeDetails() {
+    opened = null;
     showPane(null);
-    show();
   }
-  function show(asked = false) {
-    const top = asked || (table.body.scrollTop < TOP && !paused);
-    const adds = top && fresh.length > 0;
-    if (adds) {
-      rows = [...fresh, ...rows];
-      fresh = [];
-    }
-    pill.textContent = `${fresh.length.toLocaleString("en")} new`;
-    pill.hidden = !fresh.length;
-    count.textContent = `${plural(rows.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
-    none.hidden = rows.length > 0 || next !== null;
-    const before = shown.length;
-    shown = foldErasures(rows, unfolded);
-    table.set(shown, adds ? shown.length - before : 0);
+
+  function draw(isAsked = false) {
+    const { rows, next } = search;
+    const adds = rows.fresh.length > 0 && (isAsked || (table.body.scrollTop < TOP && !isPaused));
+    if (adds) rows.showFresh();
+    if (opened && !rows.shown.includes(opened)) closeDetails();
+    pill.textContent = `${rows.fresh.length.toLocaleString("en")} new`;
+    pill.hidden = !rows.fresh.length;
+    count.textContent = `${plural(rows.shown.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
+    none.hidden = rows.shown.length > 0 || next !== null;
+    const before = lines.length;
+    lines = foldErasures(rows.shown, unfolded);
+    table.set(lines, adds ? Math.max(0, lines.length - before) : 0);
   }
+
   async function loadOlder() {
-    if (busy || next === null) return;
-    busy = true;
+    const current = search;
+    if (current.isLoading) return;
+    current.isLoading = true;
+    const { query, signal, rows } = current;
     try {
-      for (const enough = shown.length + ENOUGH; shown.length < enough && next !== null && route.path[0] === "log";) {
-        // a page with few rows has searched only a part of the log, or was folded
-        const before = next;
-        const limit = rows.length - shown.length > PAGE ? LONGEST_PAGE : PAGE;
-        const page = await request("audit/changes", { query: { ...query, before, limit } });
-        if (table.whole !== $("main").querySelector(".many")) return;
-        if (before !== next) continue; // The rows were reloaded meanwhile, so this page does not follow them.
-        rows = [...rows, ...page.entries];
-        next = page.next;
-        show();
+      // A page with few rows has searched only a part of the log, or was folded.
+      for (const enough = lines.length + ENOUGH; lines.length < enough && current.next !== null; ) {
+        const limit = rows.shown.length - lines.length > PAGE ? LONGEST_PAGE : PAGE;
+        const page = await request("audit/changes", { query: { ...query, before: current.next, limit }, signal });
+        rows.addOlder(page.entries);
+        current.next = page.next;
+        draw();
       }
     } catch (error) {
       state.textContent = error.message;
-    } finally {
-      busy = false;
     }
+    current.isLoading = false;
   }
-  /* Something was erased, so remove it from the screen. */
-  async function reload() {
-    try {
-      const page = await request("audit/changes", {
-        query: { ...query, limit: Math.min(LONGEST_PAGE, Math.max(PAGE, rows.length + fresh.length)) },
-      });
-      if (table.whole.isConnected) {
-        rows = page.entries;
-        fresh = [];
-        next = page.next;
-        showPane(null);
-        show();
-      }
-    } catch {
-      table.timer = setTimeout(reload, 1000);
+
+  /** End the last search with its feed, and start one for the filter's current values. */
+  async function startSearch() {
+    const signal = restartSearch();
+    const wanted = KINDS[kinds.value];
+    const query = { what: wanted?.join(","), find: route.q };
+    const first = await request("audit/changes", { query: { ...query, limit: PAGE }, signal });
+    const rows = new Rows((entry) => matches(entry, wanted, query.find));
+    rows.addOlder(first.entries);
+    search = { query, signal, rows, next: first.next, isLoading: false };
+    state.textContent = "";
+    table.body.scrollTop = 0;
+    draw();
+    if (lines.length < ENOUGH) loadOlder();
+
+    function onEntries(entries) {
+      rows.addLive(entries);
+      draw();
     }
+    function onLost(since) {
+      state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";
+    }
+    followLog(first.latest, query, onEntries, { onLost, signal });
   }
-  const first = await request("audit/changes", { query: { ...query, limit: PAGE } });
-  if (location.hash !== at && location.hash.split("?")[0] !== at.split("?")[0]) return;
-  rows = first.entries;
-  next = first.next;
-  $("main").replaceChildren(
-    h(
-      "div.head",
-      h("div.title", h("h1", "Log"), count, state, h("span.gap"), pauseButton),
-      h("div.tools", filter, kinds),
-    ),
+
+  function changeFilter() {
+    Object.assign(route, { path: ["log", kinds.value].filter(Boolean), q: filter.value.trim() });
+    saveRoute();
+    startSearch().catch((error) => {
+      if (error.status === 401) hooks.show();
+      // The old rows no longer have a feed, so they would outlast an erasure.
+      search = { rows: new Rows(), next: null };
+      draw();
+      none.hidden = true;
+      fill(state, userText(error.message), " ", h("button.little", { onclick: changeFilter }, "Try again"));
+    });
+  }
+
+  await startSearch();
+  fill(
+    $("main"),
+    h("div.head", h("div.title", h("h1", "Log"), count, state, h("span.gap"), pauseButton), h("div.tools", filter, kinds)),
     h("div.spaced"),
     h("div.under", pill, table.whole),
     none,
   );
-  show();
-  if (shown.length < ENOUGH) loadOlder();
-  table.body.addEventListener("scroll", () => {
-    if (fresh.length && table.body.scrollTop < TOP) show();
-  });
-  const hides = query.find || (query.what && !query.what.includes("erased"));
-  followLog(
-    first.latest,
-    query,
-    (entries) => {
-      fresh = [...entries.filter((entry) => !(entry.took && hides)).reverse(), ...fresh];
-      show();
-      if (entries.some((entry) => entry.took)) {
-        clearTimeout(table.timer);
-        table.timer = setTimeout(reload, DEBOUNCE);
-      }
-    },
-    (since) => {
-      state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";
-    },
-  );
+  draw();
 }

@@ -1,91 +1,109 @@
-/* The state of the server, as agents notice it. */
+/* The state of the server, as agents notice it. The server judges it, and this screen asks again every few seconds. */
 
 import { fetchHealth, request } from "../frame/api.js";
-import { $, h } from "../frame/dom.js";
-import { formatMoment, plural } from "../frame/format.js";
-import { hasRight } from "../frame/frame.js";
+import { $, fill, h, userText } from "../frame/dom.js";
+import { formatMoment, formatTime, plural } from "../frame/format.js";
+import { hasRight, hooks } from "../frame/frame.js";
+import { wait, waitUntilVisible } from "../frame/scope.js";
 import { describeSweep } from "./erasures.js";
 
-const LINES = { log: "Writes and reads", search: "Searches", server: "The server" };
+const HEALTH_PAUSE = 3000;
+const OVERVIEW_PAUSE = 60_000;
+const LINES = { log: "Reads", writes: "Writes", search: "Searches", server: "The server" };
 const SIGNS = { well: ["✓", ""], watch: ["!", ".warn"], broken: ["×", ".bad"] };
+const KEPT = "Nothing that was written is lost.";
 
 export async function showSystem() {
-  const at = location.hash,
-    state = await fetchHealth(),
-    reasons = state.reasons ?? {},
-    broken = Object.keys(reasons);
-  const [overview, erasures] =
-    broken.length || !hasRight("auditor")
-      ? []
-      : await Promise.all([request("audit/overview"), request("audit/erasures", { query: { limit: 1 } })]);
-  if (location.hash !== at) return;
-  const behind = Number(state.behind?.search ?? 0),
-    edited = state.integrity?.differs;
-  const names = reasons.server ? ["server"] : [...new Set(["log", "search", ...broken])]; // if the server is unavailable, nothing else is known
-  const line = (status, name, text) =>
-    h(
-      "li",
-      h(`span.sign.tiny${SIGNS[status][1]}`, { role: "img", "aria-label": status }, SIGNS[status][0]),
-      h("b", name),
-      h("span.quiet", text),
-    );
-  const lines = names.map((name) =>
-    reasons[name]
-      ? line("broken", LINES[name] ?? name, reasons[name])
-      : name === "search" && behind > 0
-        ? line("watch", LINES.search, `${plural(behind, "change")} behind; searches say what is missing`)
-        : line("well", LINES[name] ?? name, "working"),
-  );
-  if (edited) lines.push(line("broken", "Integrity", `${edited} ${state.integrity.advice}`));
-  else if (state.integrity)
-    lines.push(
-      line(
-        "well",
-        "Integrity",
-        state.integrity.whole ? `verified on ${formatMoment(state.integrity.whole)}` : "the first check is running",
-      ),
-    );
-  if (overview) {
-    const waits = erasures.waiting.reduce((sum, one) => sum + one.count, 0),
-      { counts } = overview;
-    lines.push(
-      line(
-        "well",
-        "Erasures",
-        waits ? `${plural(waits, "hidden record")} to be erased after the grace period` : "none waiting",
-      ),
-      line("well", "Next sweep", describeSweep(overview.nextSweep)),
-      line(
-        "well",
-        "Stored",
-        `${plural(counts.memories, "memory", "memories")}, ${plural(counts.messages, "message")}, ${plural(counts.spaces, "memory space")}`,
-      ),
-    );
+  const verdict = h("div.verdict", { role: "status" });
+  const checked = h("p.quiet.small");
+  const checks = h("ul.checks");
+  let amounts = [];
+  let health = await fetchHealth();
+
+  function draw() {
+    const [status, headline, advice] = judge(health);
+    // A screen reader announces each replacement of the verdict.
+    if (!verdict.textContent.includes(headline))
+      fill(
+        verdict,
+        h(`span.sign${SIGNS[status][1]}`, { "aria-hidden": "true" }, SIGNS[status][0]),
+        h("div", h("p.big", headline), h("p.quiet", advice)),
+      );
+    checked.textContent = `Checked at ${formatTime(health.checked, "second")}`;
+    fill(checks, listChecks(health).map(renderLine), health.status === "ready" && amounts.map(renderLine));
   }
-  const wrong = broken.length || edited,
-    verdict = !wrong
-      ? "All is well"
-      : !broken.length
-        ? "Data was edited outside the server"
-        : broken.length === 1 && broken[0] === "search"
-          ? "Agents cannot search"
-          : "Agents get no answers";
-  const then = !wrong
-    ? "No action is needed."
-    : broken.length
-      ? "Nothing that was written is lost."
-      : "What was edited is not shown to agents.";
-  $("main").replaceChildren(
-    h(
-      "div.page",
-      h("h1.hush", "System"),
-      h(
-        "div.verdict",
-        { role: "status" },
-        h(`span.sign${wrong ? ".bad" : ""}`, { "aria-hidden": "true" }, wrong ? "×" : "✓"),
-        h("div", h("p.big", verdict), h("p.quiet", then)),
-      ),
-      h("ul.checks", lines),
-    ),
-  );
+  async function followHealth() {
+    for (;;) {
+      await wait(HEALTH_PAUSE);
+      await waitUntilVisible();
+      health = await fetchHealth();
+      draw();
+    }
+  }
+  async function followAmounts() {
+    for (;;) {
+      amounts = await loadAmounts().catch((error) => {
+        if (error.status === 401) hooks.show();
+        return [];
+      });
+      draw();
+      await wait(amounts.length ? OVERVIEW_PAUSE : HEALTH_PAUSE);
+      await waitUntilVisible();
+    }
+  }
+  fill($("main"), h("div.page", h("h1.hush", "System"), verdict, checked, checks));
+  draw();
+  followHealth();
+  if (hasRight("auditor")) followAmounts();
 }
+
+/** Return the status, the headline and the advice for a response of `/health/ready`. */
+function judge({ status, reasons = {}, behind = {}, integrity }) {
+  const failing = Object.keys(reasons);
+  if (reasons.server) return ["broken", "The server does not answer", "Check that it is running and reachable."];
+  if (status !== "ready" && failing.some((name) => !["search", "writes"].includes(name)))
+    return ["broken", "Agents get no answers", KEPT];
+  if (reasons.search && status === "ready" && !reasons.writes) return ["broken", "Searches are failing", KEPT];
+  if (reasons.search) return ["broken", reasons.writes ? "Agents cannot write or search" : "Agents cannot search", KEPT];
+  if (reasons.writes) return ["broken", "Agents cannot write", `Reads still work. ${KEPT}`];
+  if (integrity?.differs) return ["broken", "Data was edited outside the server", "What was edited is not shown to agents."];
+  if (failing.length || status !== "ready") return ["broken", "A part of the server is failing", KEPT];
+  if (Object.keys(behind).length) return ["watch", "Searches may miss results", KEPT];
+  return ["well", "All is well", "No action is needed."];
+}
+
+/** Return the status, name and text of each part. A server that is not ready reports only what fails. */
+function listChecks({ status, reasons = {}, behind = {}, integrity }) {
+  const known = status === "ready" ? ["log", "writes", "search"] : [];
+  const lines = [...new Set([...known, ...Object.keys(reasons), ...Object.keys(behind)])].map((name) => [
+    reasons[name] ? "broken" : behind[name] ? "watch" : "well",
+    LINES[name] ?? name,
+    reasons[name] ?? behind[name] ?? "working",
+  ]);
+  if (integrity?.differs) lines.push(["broken", "Integrity", `${integrity.differs} ${integrity.advice}`]);
+  else if (integrity)
+    lines.push(["well", "Integrity", integrity.whole ? `verified on ${formatMoment(integrity.whole)}` : "the first check is running"]);
+  return lines;
+}
+
+async function loadAmounts() {
+  const [{ counts, nextSweep }, { waiting }] = await Promise.all([
+    request("audit/overview"),
+    request("audit/erasures", { query: { limit: 1 } }),
+  ]);
+  const hidden = waiting.reduce((sum, { count }) => sum + count, 0);
+  const stored = [plural(counts.memories, "memory", "memories"), plural(counts.messages, "message"), plural(counts.spaces, "memory space")];
+  return [
+    ["well", "Erasures", hidden ? `${plural(hidden, "hidden record")} to be erased after the grace period` : "none waiting"],
+    ["well", "Next sweep", describeSweep(nextSweep)],
+    ["well", "Stored", stored.join(", ")],
+  ];
+}
+
+const renderLine = ([status, name, text]) =>
+  h(
+    "li",
+    h(`span.sign.tiny${SIGNS[status][1]}`, { role: "img", "aria-label": status }, SIGNS[status][0]),
+    h("b", name),
+    h("span.quiet", userText(text)),
+  );

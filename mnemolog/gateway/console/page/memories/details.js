@@ -3,9 +3,9 @@
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
-import { $, copyText, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
+import { $, copyText, h, renderProperties, renderSection, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
-import { renderLater } from "../frame/forms.js";
+import { createMoreButton, renderLater } from "../frame/forms.js";
 import { hasRight, hooks, mayChange, route, saveRoute, showPane } from "../frame/frame.js";
 import { renderUser } from "./echoes.js";
 import { correctMemory, togglePinned, toggleRetired } from "./edit.js";
@@ -96,12 +96,8 @@ async function loadAnswers(owner, id, after = null) {
   const rows = items.map((answer) =>
     renderQuote(answer, [`given version ${findVersion(answer)}`, answer.user !== owner.user && [" · to ", renderUser(answer.user)]]),
   );
-  const onclick = () =>
-    loadAnswers(owner, id, next).then(
-      (further) => more.replaceWith(...further),
-      (error) => showToast(error.message),
-    );
-  const more = h("li", h("button.link", { onclick }, "Show more"));
+  const showMore = async () => more.replaceWith(...(await loadAnswers(owner, id, next)));
+  const more = h("li", createMoreButton("Show more", showMore));
   return next ? [...rows, more] : rows;
 }
 

@@ -1,18 +1,27 @@
 /* Add, correct, pin, retire and restore a memory. */
 
 import { makeIdempotencyKey, request } from "../frame/api.js";
+import { openDialog } from "../frame/dialog.js";
 import { h, showToast, userText } from "../frame/dom.js";
 import { shorten } from "../frame/format.js";
 import { createForm, renderField } from "../frame/forms.js";
-import { hooks, openDialog, session } from "../frame/frame.js";
+import { hooks, session } from "../frame/frame.js";
 import { linkToMemory } from "./labels.js";
 
 const createTextArea = (text = "") => h("textarea", { rows: 5, dir: "auto", required: true }, text);
 
-function showSaved(memory, message) {
+function readText(field) {
+  if (!field.value.trim()) throw new Error("A memory needs a text.");
+  return field.value;
+}
+
+/** Report a write, and open its memory unless the user has closed the `dialog` and gone on meanwhile. */
+function showSaved(memory, message, dialog = null) {
+  showToast(message);
+  if (dialog && !dialog.open) return;
+  dialog?.close();
   history.pushState(null, "", linkToMemory(memory));
   hooks.show();
-  showToast(message);
 }
 
 export function addMemory({ user = session.user, agent = "assistant" } = {}) {
@@ -37,11 +46,10 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
       const body = {
         user: user ?? fields.user.value.trim(),
         agent: fields.agent.value === shownAgent ? agent : fields.agent.value.trim(),
-        text: fields.text.value,
+        text: readText(fields.text),
         pinned: fields.pinned.checked || undefined,
       };
-      showSaved(await request("memories", { method: "POST", body, key }), "Memory added");
-      dialog.close();
+      showSaved(await request("memories", { method: "POST", body, key, signal: null }), "Memory added", dialog);
     }),
   );
   dialog.addEventListener("input", () => {
@@ -55,10 +63,11 @@ export function correctMemory(memory) {
   let expected = memory.version;
   async function save() {
     try {
-      return await request(path, { method: "PATCH", body: { text: field.value, expected } });
+      return await request(path, { method: "PATCH", body: { text: readText(field), expected }, signal: null });
     } catch (error) {
-      if (error.status !== 409) throw error;
-      const current = await request(path);
+      if (![404, 409].includes(error.status)) throw error;
+      const { memory: current } = await request(`${path}/origin`, { signal: dialog.signal });
+      if (current.retired) throw new Error("This memory has been retired meanwhile. Restore it before you correct it.");
       if (current.version === expected) throw error;
       if (current.text === field.value) return current; // the response to an earlier attempt was lost
       expected = current.version;
@@ -75,8 +84,7 @@ export function correctMemory(memory) {
   const dialog = openDialog(
     "Correct a memory",
     createForm(content, h("button.main", "Save"), async () => {
-      showSaved(await save(), "Memory corrected");
-      dialog.close();
+      showSaved(await save(), "Memory corrected", dialog);
     }),
   );
 }

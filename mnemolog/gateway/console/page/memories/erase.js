@@ -1,14 +1,16 @@
-/* Erase a memory, a message, a conversation, or all that contains a text. Each shows first what goes. */
+/* Erase a memory, a message, an event, a conversation, or all that contains a text. Each shows first what goes. */
 
 import { ignoreMissing, parseJson, request } from "../frame/api.js";
-import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
-import { plural, shorten } from "../frame/format.js";
-import { createForm, renderField, showResult } from "../frame/forms.js";
-import { closePane, hasRight, openDialog } from "../frame/frame.js";
+import { confirmPlan, renderWarnings } from "../frame/confirm.js";
+import { openDialog, showResult } from "../frame/dialog.js";
+import { h, renderSection, userText } from "../frame/dom.js";
+import { describeCounts, shorten } from "../frame/format.js";
+import { createForm, renderField } from "../frame/forms.js";
+import { closePane, hasRight } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
-import { renderChoice, renderWarnings } from "./echoes.js";
+import { renderChoice } from "./echoes.js";
 
-const KINDS = { memory: "Memories", message: "Messages" };
+const KINDS = { memory: "Memories", message: "Messages", event: "Events" };
 const REASONS = {
   source: "its source",
   learned: "learned beside a message that goes",
@@ -20,25 +22,32 @@ const REASONS = {
   "earlier-version": "in an earlier version",
 };
 const SHOWN_ITEMS = 200;
+const SHOWN_CHARACTERS = 240;
+const LEAD = 80;
 
-const requestPlan = (body) => request("forget/preview", { method: "POST", body });
-const renderFinal = () => h("p.quiet.small", "This cannot be undone.");
-const renderHold = (held) => held && h("p.note.then", "A legal hold keeps all of this user’s data.");
-
-function describeCounts({ memories, messages }) {
-  const counts = [memories && plural(memories, "memory", "memories"), messages && plural(messages, "message")];
-  return counts.filter(Boolean).join(" and ") || "Nothing";
-}
+const requestPlan = (body, signal) => request("forget/preview", { method: "POST", body, signal });
+const renderHold = (held) => held && h("p.note.then", "A legal hold keeps this data, so it cannot be erased.");
+const listAll = ({ items, possible }) => [...items, ...possible];
 
 function countItems(items) {
-  const memories = items.filter(({ kind }) => kind === "memory").length;
-  return { memories, messages: items.length - memories };
+  const count = (kind) => items.filter((item) => item.kind === kind).length;
+  return { memories: count("memory"), messages: count("message"), events: count("event") };
 }
 
-const describeItem = ({ text, reason, conversation, kind }) => [
-  userText(shorten(text, 240)),
+/** Return the beginning of a text, or the passage around the first `match`, which is marked. */
+function renderPassage(text, match) {
+  const found = match && new RegExp(match.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&"), "iu").exec(text);
+  if (!found) return userText(shorten(text, match ? Infinity : SHOWN_CHARACTERS));
+  const before = [...text.slice(0, found.index)];
+  const lead = before.length > LEAD ? `…${before.slice(-LEAD).join("")}` : before.join("");
+  const rest = shorten(text.slice(found.index + found[0].length), SHOWN_CHARACTERS - LEAD);
+  return h("bdi", { dir: "auto" }, lead, h("mark", found[0]), rest);
+}
+
+const describeItem = ({ text, reason, conversation, kind }, match = null) => [
+  renderPassage(text, match),
   " ",
-  kind === "message" && h("span.chip", userText(conversation)),
+  kind !== "memory" && conversation && h("span.chip", userText(conversation)),
   " ",
   REASONS[reason] && h("span.chip.then", REASONS[reason]),
 ];
@@ -55,125 +64,174 @@ function renderItems(items) {
   });
 }
 
-const listChosen = ({ items, possible }, chosen) => [...items, ...possible].filter(({ id }) => chosen.has(id));
-
-/** Erase the `chosen` items. The server refuses if one that was left out would go with them. */
-function applyPlan(plan, chosen) {
-  const ids = listChosen(plan, chosen).map(({ id }) => id);
-  const keep = plan.items.map(({ id }) => id).filter((id) => !chosen.has(id));
-  return request("forget", { method: "POST", body: { user: plan.user, ids, keep } });
-}
-
-/** Return the functions for a plan's boxes. An item that only goes with others follows them, and is no choice. */
-function createBoxes({ items, possible }, chosen, onChoose = () => {}) {
-  const boxes = new Map();
-  const followers = [...items, ...possible].filter(({ goes_with }) => goes_with.length > 0);
-  const updateBoxes = () => {
-    for (const { id, goes_with } of followers) chosen[goes_with.some((other) => chosen.has(other)) ? "add" : "delete"](id);
-    for (const [id, box] of boxes) box.checked = chosen.has(id);
-    onChoose();
-  };
-  const renderBox = (item) => {
-    const line = renderChoice(item, describeItem(item), chosen, updateBoxes);
-    boxes.set(item.id, Object.assign(line.querySelector("input"), { disabled: item.goes_with.length > 0 }));
-    return line;
-  };
-  const renderBoxes = (title, group) => renderSection(`${title}: ${group.length}`, group.map(renderBox));
-  const renderByKind = (group, titles = KINDS) =>
-    Object.entries(titles).map(([kind, title]) => renderBoxes(title, group.filter((item) => item.kind === kind)));
-  return { renderBoxes, renderByKind, updateBoxes };
-}
-
 function showErased(dialog, counts, ...more) {
-  closePane();
-  const status = h("p", { role: "status" }, `${describeCounts(counts)} can no longer be read or found.`);
-  showResult(dialog, "Erased", status, more);
+  if (dialog.open) closePane();
+  const erased = describeCounts(counts);
+  const summary = erased ? `${erased} can no longer be read or found.` : "All of it had already been erased.";
+  showResult(dialog, "Erased", summary, more);
+}
+
+/** The user's choices among a plan's items. They outlast a new plan. `isDefault` says which items start ticked. */
+class Choices {
+  #ticks = new Map();
+  #boxes = new Map();
+
+  constructor(isDefault, match = null) {
+    this.isDefault = isDefault;
+    this.match = match;
+  }
+
+  /** Return the items that go. An item that only goes with others follows them, and is no choice. */
+  list(plan) {
+    const all = listAll(plan);
+    const certain = new Set(plan.items);
+    const isTicked = (item) => this.#ticks.get(item.id) ?? this.isDefault(item, certain.has(item));
+    const ids = new Set(all.filter((item) => item.isSubject || (!item.goes_with.length && isTicked(item))).map(({ id }) => id));
+    for (let size = -1; size < ids.size; ) {
+      size = ids.size;
+      for (const { id, goes_with } of all) if (goes_with.some((other) => ids.has(other))) ids.add(id);
+    }
+    return all.filter(({ id }) => ids.has(id));
+  }
+
+  /** Return the functions that render and set a plan's boxes. `update` is called after each choice. */
+  bind(plan, update) {
+    let chosen = new Set(this.list(plan));
+    const tick = (items, isTicked) => {
+      for (const { id } of items) this.#ticks.set(id, isTicked);
+      chosen = new Set(this.list(plan));
+      for (const [item, box] of this.#boxes) box.checked = chosen.has(item);
+      update();
+    };
+    const renderBox = (item) => {
+      const line = renderChoice(item, describeItem(item, this.match), chosen.has(item), (isTicked) => tick([item], isTicked));
+      this.#boxes.set(item, Object.assign(line.querySelector("input"), { disabled: item.goes_with.length > 0 }));
+      return line;
+    };
+    const renderBoxes = (title, group) => renderSection(`${title}: ${group.length}`, group.map(renderBox));
+    const renderByKind = (group, titles = KINDS) =>
+      Object.entries(titles).map(([kind, title]) => renderBoxes(title, group.filter((item) => item.kind === kind)));
+    this.#boxes.clear();
+    return { renderBoxes, renderByKind, tick };
+  }
+}
+
+/** Return the parts of an action that erases the chosen items. The server refuses if anything else would go with them. */
+function eraseChosen(dialog, choices, renderMore = () => null) {
+  function report(plan, counts) {
+    if (!choices.list(plan).length) {
+      showResult(dialog, "Erased", "This user’s recorded searches have been erased.");
+      return;
+    }
+    const chosen = new Set(choices.list(plan));
+    const kept = describeCounts(countItems(plan.items.filter((item) => !chosen.has(item))));
+    showErased(dialog, counts, kept && h("p.quiet", `You have kept ${kept}.`), renderWarnings(plan.warnings), renderMore());
+  }
+  return {
+    isFinal: true,
+    isReady: (plan) => !plan.held && (choices.list(plan).length > 0 || Boolean(plan.searches)),
+    async apply(plan) {
+      const ids = new Set(choices.list(plan).map(({ id }) => id));
+      const keep = plan.items.map(({ id }) => id).filter((id) => !ids.has(id));
+      const body = { user: plan.user, ids: [...ids], keep, exact: true };
+      report(plan, await request("forget", { method: "POST", body, signal: null }));
+    },
+    recover(plan, current) {
+      const left = new Set(current ? listAll(current).map(({ id }) => id) : []);
+      const isDone = !current?.searches && !choices.list(plan).some(({ id }) => left.has(id));
+      if (isDone) report(plan, countItems(choices.list(plan)));
+      return isDone;
+    },
+  };
 }
 
 /** Ask about one memory or message. It takes along what goes with it; the rest of its plan is a choice. */
-async function eraseOne({ id, user, text }, noun, choice) {
-  const plan = await requestPlan({ user, about: id }).catch((error) => showToast(error.message));
-  if (!plan) return;
+function eraseOne({ id, user }, noun, choice) {
+  const dialog = openDialog(`Erase a ${noun}`);
+  const choices = new Choices(() => false);
+  const withCopies = h("input", { type: "checkbox" });
   const goesAnyway = (item) => item.goes_with.includes(id);
-  const others = plan.items.filter((item) => item.id !== id);
-  const optional = others.filter((item) => !goesAnyway(item));
-  const chosen = new Set([id, ...others.filter(goesAnyway).map((item) => item.id)]);
-  const { renderBoxes, renderByKind, updateBoxes } = createBoxes(plan, chosen);
-  // The boxes show what goes, so the one for all copies ticks the others, or clears them.
-  const onchange = ({ target }) => {
-    for (const item of optional) chosen[target.checked ? "add" : "delete"](item.id);
-    updateBoxes();
-  };
-  const withCopies = h("input", { type: "checkbox", onchange });
-  const content = [
-    h("h2", `Erase this ${noun}?`),
-    renderWarnings(plan.warnings),
-    h("p.full", userText(shorten(text))),
-    others.length > optional.length && [
-      h("p", "Erased with it:"),
-      renderItems(others.filter(goesAnyway)),
-    ],
-    optional.length > 0 &&
-      h(
-        "div.note",
-        h("label", withCopies, " ", choice),
-        renderByKind(optional.filter(({ reason }) => reason !== "echo")),
-        renderBoxes("Answers that repeat it", optional.filter(({ reason }) => reason === "echo")),
-        h("p.quiet.small", "Otherwise agents can still find what was said."),
-      ),
-    renderByKind(plan.possible, {
-      message: "Answers that may repeat it, and stay unless ticked",
-      memory: "Memories that go with such an answer",
-    }),
-    renderHold(plan.held),
-    renderFinal(),
-  ];
-  const dialog = openDialog(
-    `Erase a ${noun}`,
-    createForm(content, h("button.danger.main", { disabled: plan.held }, "Erase it"), async () => {
-      const counts = await applyPlan(plan, chosen);
-      showErased(dialog, counts, noun === "memory" && hasRight("auditor") && offerReceipt(id));
-    }),
-  );
+
+  async function load(signal) {
+    const plan = await requestPlan({ user, about: id }, signal);
+    return { ...plan, items: plan.items.map((item) => (item.id === id ? { ...item, isSubject: true } : item)) };
+  }
+  function render(plan, { update }) {
+    const { renderBoxes, renderByKind, tick } = choices.bind(plan, update);
+    const others = plan.items.filter((item) => !item.isSubject);
+    const optional = others.filter((item) => !goesAnyway(item));
+    // The boxes show what goes, so the one for all copies ticks the others, or clears them.
+    withCopies.onchange = () => tick(optional, withCopies.checked);
+    return [
+      h("p.full", userText(shorten(plan.items.find((item) => item.isSubject).text))),
+      others.length > optional.length && [h("p", "Erased with it:"), renderItems(others.filter(goesAnyway))],
+      optional.length > 0 &&
+        h(
+          "div.note",
+          h("label", withCopies, " ", choice),
+          renderByKind(optional.filter(({ reason }) => reason !== "echo")),
+          renderBoxes("Answers that repeat it", optional.filter(({ reason }) => reason === "echo")),
+          h("p.quiet.small", "Otherwise agents can still find what was said."),
+        ),
+      renderByKind(plan.possible, {
+        message: "Answers that may repeat it, and stay unless ticked",
+        memory: "Memories that go with such an answer",
+        event: "Events that may quote it, and stay unless ticked",
+      }),
+      renderHold(plan.held),
+    ];
+  }
+  const erasure = eraseChosen(dialog, choices, () => hasRight("auditor") && offerReceipt({ id }));
+  confirmPlan(dialog, { ...erasure, title: `Erase this ${noun}?`, load, render, label: () => "Erase it" });
 }
 
 export function eraseMemory({ memory }) {
-  return eraseOne(memory, "memory", "Also erase the messages that said it or repeat it");
+  eraseOne(memory, "memory", "Also erase the messages that said it or repeat it");
 }
 
 export function eraseMessage(message) {
-  return eraseOne(message, "message", "Also erase the answers that repeat it");
+  eraseOne(message, "message", "Also erase the answers that repeat it");
 }
 
-export function eraseConversation({ user, agent, person, memories, retired }, { name, title, messages }) {
-  const learned = [...memories, ...retired].filter((memory) => memory.conversation === name && memory.sources.length);
-  const content = [
-    h("h2", "Erase this conversation?"),
-    h("p", userText(title || name), ` has ${plural(messages, "message")}. What was learned from them goes, too.`),
-    renderItems(learned.map(({ text }) => ({ text, kind: "memory" }))),
-    renderHold(person.hold),
-    renderFinal(),
-  ];
-  const dialog = openDialog(
-    "Erase a conversation",
-    createForm(content, h("button.danger.main", { disabled: Boolean(person.hold) }, "Erase it"), async () => {
+export function eraseConversation({ user, agent }, { name, title }) {
+  const dialog = openDialog("Erase a conversation");
+  confirmPlan(dialog, {
+    title: "Erase this conversation?",
+    isFinal: true,
+    load: (signal) => requestPlan({ user, agent, conversation: name }, signal),
+    render: ({ items, held }) => [
+      h(
+        "p",
+        userText(title || name),
+        ` has ${describeCounts({ messages: countItems(items).messages })}. What was learned from them goes, too.`,
+      ),
+      renderItems(items.filter(({ kind }) => kind === "memory")),
+      renderHold(held),
+    ],
+    label: () => "Erase it",
+    isReady: ({ held }) => !held,
+    async apply(_, current) {
       const path = `conversations/${encodeURIComponent(name)}`;
-      await request(path, { method: "DELETE", query: { user, agent } }).catch(ignoreMissing);
-      showErased(dialog, { memories: learned.length, messages });
-    }),
-  );
+      await request(path, { method: "DELETE", query: { user, agent }, signal: null }).catch(ignoreMissing);
+      showErased(dialog, countItems(current.items));
+    },
+    recover(plan, current) {
+      if (!current) showErased(dialog, countItems(plan.items));
+      return !current;
+    },
+  });
 }
 
 /** Ask for a text or a condition. The text stays out of the address, and out of what the browser suggests later. */
 export function forgetMatches({ user, agent }) {
   const text = h("input", { type: "text", dir: "auto", autocomplete: "off", spellcheck: "false" });
-  const where = h("input", { type: "text", spellcheck: "false", placeholder: '{"topic": "billing"}' });
+  const where = h("input", { type: "text", autocomplete: "off", spellcheck: "false", placeholder: '{"topic": "billing"}' });
   const scope = h("select", h("option", "All agents"), h("option", agent));
   const content = [
     h("h2", "Forget one thing about ", userText(user)),
-    renderField("Memories and messages that contain this text", text),
-    renderField("Whose metadata meets this condition (optional)", where),
-    renderField("Kept by", scope),
+    renderField("Memories, messages and events that contain this text", text),
+    renderField("Whose metadata, or whose event body, meets this condition (optional)", where),
+    agent && renderField("Kept by", scope),
   ];
   const dialog = openDialog(
     "Forget one thing",
@@ -182,32 +240,25 @@ export function forgetMatches({ user, agent }) {
       if (condition === null) throw new Error(`The condition must be JSON, such as ${where.placeholder}.`);
       if (!text.value && !condition) throw new Error("Give a text, a condition or both.");
       const among = { user, agent: scope.selectedIndex ? agent : undefined };
-      showPlan(dialog, await requestPlan({ ...among, containing: text.value || undefined, where: condition }));
+      const selection = { ...among, containing: text.value || undefined, where: condition };
+      confirmMatches(dialog, selection, await requestPlan(selection, dialog.signal));
     }),
   );
 }
 
-function showPlan(dialog, plan) {
-  const { items, possible, held } = plan;
-  const chosen = new Set(items.map(({ id }) => id));
-  const button = h("button.danger.main");
-  const showCount = () => {
-    button.disabled = held || !chosen.size;
-    button.textContent = chosen.size ? `Erase ${describeCounts(countItems(listChosen(plan, chosen)))}` : "Erase";
-  };
-  showCount();
-  const { renderBoxes, renderByKind } = createBoxes(plan, chosen, showCount);
-  const isEmpty = items.length + possible.length === 0;
-  const content = [
-    h("h2", "Preview"),
-    h("p", isEmpty ? "There is nothing to erase." : "Nothing has changed yet. What you untick stays."),
-    renderByKind(items),
-    renderBoxes("Other spellings, which stay unless ticked", possible),
-    renderHold(held),
-    !isEmpty && renderFinal(),
-  ];
-  fill(
-    dialog,
-    createForm(content, button, async () => showErased(dialog, await applyPlan(plan, chosen))),
-  );
+function confirmMatches(dialog, selection, firstPlan) {
+  const choices = new Choices((_, isCertain) => isCertain, selection.containing);
+  function render(plan, { update }) {
+    const { renderBoxes, renderByKind } = choices.bind(plan, update);
+    const nothing = plan.warnings.length ? "No memory, message or event matches." : "There is nothing to erase.";
+    return [
+      h("p", listAll(plan).length ? "Nothing has changed yet. What you untick stays." : nothing),
+      renderByKind(plan.items),
+      renderBoxes("Other spellings and doubtful matches, which stay unless ticked", plan.possible),
+      renderHold(plan.held),
+    ];
+  }
+  const load = (signal) => requestPlan(selection, signal);
+  const label = (plan) => `Erase ${describeCounts(countItems(choices.list(plan))) || (plan.searches ? "the searches" : "")}`.trim();
+  confirmPlan(dialog, { ...eraseChosen(dialog, choices), title: "Preview", load, render, label }, firstPlan);
 }

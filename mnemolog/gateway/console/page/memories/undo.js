@@ -2,20 +2,23 @@
 
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
+import { confirmPlan, renderWarnings } from "../frame/confirm.js";
+import { openDialog, showResult } from "../frame/dialog.js";
 import { renderDiff } from "../frame/diff.js";
-import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
+import { h, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatLocal, formatMoment, plural, shorten } from "../frame/format.js";
-import { createForm, renderClose, renderError, renderField, showResult } from "../frame/forms.js";
-import { hasRight, openDialog } from "../frame/frame.js";
-import { renderChoice, renderUser, renderWarnings } from "./echoes.js";
+import { createForm, renderField } from "../frame/forms.js";
+import { hasRight } from "../frame/frame.js";
+import { renderChoice, renderUser } from "./echoes.js";
 import { RETIRED, SHARED } from "./labels.js";
 
+/** The title of each action's list in a plan, and in a result. */
 const ACTIONS = {
-  retire: "Memories to retire",
-  restore: "Memories to restore",
-  update: "Memories to change back",
-  withdraw: "Messages to withdraw from searches and learning",
-  reinstate: "Messages to reinstate",
+  retire: ["Memories to retire", "Memories retired"],
+  restore: ["Memories to restore", "Memories restored"],
+  update: ["Memories to change back", "Memories changed back"],
+  withdraw: ["Messages to withdraw from searches and learning", "Messages withdrawn"],
+  reinstate: ["Messages to reinstate", "Messages reinstated"],
 };
 const CONFLICTS = {
   changed: "changed since",
@@ -23,20 +26,17 @@ const CONFLICTS = {
   echo: "repeats what another undo has taken back",
 };
 const FIRST_ITEMS = 50;
+/** The lists of the open dialog that are shown in full. They stay so when the plan changes. */
+const expandedLists = new Set();
+
+const requestPlan = (body, signal) => request("undo/preview", { method: "POST", body, signal });
 
 /** Return the button that undoes one version of a memory, or reverses the undo that has made this version. */
 export function renderUndoVersion({ user }, memory, { version, changes }) {
   const undo = changes.find(({ field }) => field === "undo")?.after;
   const selection = undo ? { of: undo, user } : { memory, version, user };
   const label = undo ? "Reverse this undo…" : `${user === SHARED ? "Who was told? " : ""}Undo…`;
-  return h("button.link", { onclick: () => openPreview(`Undo version ${version}`, selection) }, label);
-}
-
-function openPreview(title, selection) {
-  const dialog = openDialog(title, h("div.card", h("h2", title), h("p.quiet.loading", { role: "status" }, "Loading…")));
-  showPreview(dialog, selection).catch((error) =>
-    fill(dialog, h("div.card", h("h2", title), renderError(error), h("div.end", renderClose("Close")))),
-  );
+  return h("button.link", { onclick: () => confirmUndo(openDialog(`Undo version ${version}`), selection) }, label);
 }
 
 export function undoConversation({ user, agent }, conversation) {
@@ -84,90 +84,115 @@ function choosePeriod(title, content, readSelection, since = null) {
   const period = h("div.columns", renderField("Stored from (optional)", from), renderField("Until (optional)", to));
   const dialog = openDialog(
     title,
-    createForm([h("h2", title), content, period], h("button.main", "Preview"), () => {
+    createForm([h("h2", title), content, period], h("button.main", "Preview"), async () => {
       // The field has whole seconds, and an author may write many times in one.
       const untouched = since && Date.parse(from.value) === Date.parse(formatLocal(since));
-      return showPreview(dialog, {
-        ...readSelection(),
-        since: untouched ? since : readTime(from),
-        until: readTime(to, 999),
-      });
+      const selection = { ...readSelection(), since: untouched ? since : readTime(from), until: readTime(to, 999) };
+      confirmUndo(dialog, selection, await requestPlan(selection, dialog.signal));
     }),
   );
 }
 
-async function showPreview(dialog, selection) {
-  const plan = await request("undo/preview", { method: "POST", body: selection });
-  const echoes = plan.changes.filter(({ echo }) => echo);
-  const possible = plan.answers.filter((answer) => answer.possible);
-  const chosen = new Set(echoes.map(({ id }) => id));
-  const count = plan.changes.length;
-  const button = h("button.main");
-  const showCount = () => {
-    const chosenCount = count - echoes.length + chosen.size;
-    button.disabled = !chosenCount;
-    button.textContent = `Apply ${plural(chosenCount, "change")}`;
-  };
-  showCount();
-  const renderChoices = (title, answers) =>
-    renderList(title, answers, (answer) =>
-      renderChoice(answer, [userText(shorten(answer.text, 240)), " ", renderUser(answer.user)], chosen, showCount),
-    );
-  const onchange = ({ target }) =>
-    showPreview(dialog, { ...selection, keep_answers: target.checked }).catch((error) => {
-      target.checked = !target.checked;
-      target.parentNode.after(renderError(error));
-    });
-  const keepAnswers = h("input", { type: "checkbox", checked: selection.keep_answers, onchange });
-  const content = [
-    h("h2", "Preview"),
-    renderWarnings(plan.warnings),
-    h(
-      "p",
-      count
-        ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
-        : "There is nothing to undo.",
-    ),
-    selection.user === SHARED && !selection.of && renderReach(plan.answers),
-    renderCalls(plan.actions),
-    Object.entries(ACTIONS).map(([action, title]) =>
-      renderItems(
-        title,
-        plan.changes.filter((change) => change.action === action && !change.echo),
-      ),
-    ),
-    renderChoices("Answers that repeat it, to withdraw", echoes),
-    plan.answers.some(({ echo }) => echo) && h("label", keepAnswers, " Keep the answers that repeat it"),
-    renderChoices("Answers that may repeat it, and stay unless ticked", possible),
-    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }, selection, possible.length > 0),
-  ];
-  fill(
-    dialog,
-    createForm(content, button, async () => {
-      const choices = {
-        leave_out: echoes.map(({ id }) => id).filter((id) => !chosen.has(id)),
-        include: possible.map(({ id }) => id).filter((id) => chosen.has(id)),
-      };
-      const done = await request("undo", { method: "POST", body: { ...selection, ...choices, until: plan.until } });
-      const reverse = (event) =>
-        showPreview(dialog, { of: done.id, user: selection.user }).catch((error) =>
-          event.target.after(renderError(error)),
-        );
-      showResult(
-        dialog,
-        selection.of ? "Reversed" : "Undone",
-        h("p", { role: "status" }, `${plural(done.changes.length, "change")} applied.`),
-        renderWarnings(done.warnings),
-        renderCalls(done.actions),
-        renderLeftovers(done, selection),
-        !selection.of &&
-          h(
-            "div.goes",
-            h("div", h("button", { onclick: reverse }, "Reverse this undo…")),
-            h("p.quiet.small", "Or later: ", h("code", `mnemolog undo --of ${done.id}`)),
-          ),
+/** Show an undo's plan. What the undo takes back depends on the chosen answers, so each choice asks for a new plan. */
+function confirmUndo(dialog, selection, firstPlan = null) {
+  const leftOut = new Set();
+  const included = new Set();
+  let keepsAnswers = false;
+  // Later plans end where the first did, so that they leave out what the author has written since.
+  let until = firstPlan?.until ?? selection.until;
+  const makeRequest = () => ({ ...selection, until, keep_answers: keepsAnswers, leave_out: [...leftOut], include: [...included] });
+
+  async function load(signal) {
+    try {
+      const plan = await requestPlan(makeRequest(), signal);
+      until = plan.until;
+      return plan;
+    } catch (error) {
+      // A chosen answer may have been erased, or may only have been in the plan because of another. The error names it.
+      const stale = [...leftOut, ...included].find((id) => error.message.includes(id));
+      if (!(leftOut.delete(stale) || included.delete(stale))) throw error;
+      return load(signal);
+    }
+  }
+
+  function render(plan, { replan }) {
+    const withdrawn = new Set(plan.changes.filter(({ echo }) => echo).map(({ id }) => id));
+    const possible = plan.answers.filter((answer) => answer.possible);
+    const echoes = plan.answers.filter(({ id, possible }) => !possible && (withdrawn.has(id) || (leftOut.has(id) && !keepsAnswers)));
+    const listed = new Set([...echoes, ...possible]);
+    const renderChoices = (title, answers, onTick) =>
+      renderList(title, answers, (answer) =>
+        renderChoice(answer, [userText(shorten(answer.text, 240)), " ", renderUser(answer.user)], withdrawn.has(answer.id), (isTicked) => {
+          onTick(answer.id, isTicked);
+          replan();
+        }),
       );
-    }),
+    function onchange({ target }) {
+      keepsAnswers = target.checked;
+      replan();
+    }
+    return [
+      h(
+        "p",
+        plan.changes.length
+          ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
+          : "There is nothing to undo.",
+      ),
+      selection.user === SHARED && !selection.of && renderReach(plan.answers),
+      renderCalls(plan.actions),
+      renderChanges(plan.changes.filter(({ echo }) => !echo)),
+      renderChoices("Answers that repeat it, to withdraw", echoes, (id, isTicked) => leftOut[isTicked ? "delete" : "add"](id)),
+      plan.answers.some(({ echo }) => echo) &&
+        h("label", h("input", { type: "checkbox", checked: keepsAnswers, onchange }), " Keep the answers that repeat it"),
+      renderChoices("Answers that may repeat it, and stay unless ticked", possible, (id, isTicked) =>
+        included[isTicked ? "add" : "delete"](id),
+      ),
+      renderLeftovers(plan, selection, listed),
+    ];
+  }
+
+  function report(done) {
+    const withdrawn = new Set(done.changes.map(({ id }) => id));
+    const reverse = () => confirmUndo(dialog, { of: done.id, user: selection.user });
+    showResult(
+      dialog,
+      selection.of ? "Reversed" : "Undone",
+      `${plural(done.changes.length, "change")} applied.`,
+      renderWarnings(done.warnings),
+      renderCalls(done.actions),
+      renderChanges(done.changes, true),
+      renderLeftovers(done, selection, new Set(done.answers.filter(({ id }) => withdrawn.has(id)))),
+      !selection.of &&
+        h(
+          "div.goes",
+          h("div", h("button", { onclick: reverse }, "Reverse this undo…")),
+          h("p.quiet.small", "Or later: ", h("code", `mnemolog undo --of ${done.id}`)),
+        ),
+    );
+  }
+
+  const action = {
+    title: "Preview",
+    load,
+    render,
+    label: ({ changes }) => `Apply ${plural(changes.length, "change")}`,
+    isReady: ({ changes }) => changes.length > 0,
+    identify: ({ digest }) => digest,
+    apply: async ({ digest }) =>
+      report(await request("undo", { method: "POST", body: { ...makeRequest(), expected: digest }, signal: null })),
+    recover(plan, current) {
+      const isDone = current?.changes.length === 0;
+      if (isDone) report(plan);
+      return isDone;
+    },
+  };
+  expandedLists.clear();
+  confirmPlan(dialog, action, firstPlan);
+}
+
+function renderChanges(changes, isDone = false) {
+  return Object.entries(ACTIONS).map(([action, titles]) =>
+    renderItems(titles[Number(isDone)], changes.filter((change) => change.action === action)),
   );
 }
 
@@ -180,21 +205,23 @@ function renderReach(answers) {
     "section",
     h("h3", `Told to ${countPeople(told.length)}`),
     h("p.quiet.small", `It has reached ${plural(answers.length, "answer")} to ${countPeople(given.size)}.`),
-    h("p", renderFirst(told, (user) => [renderUser(user), " "], "span")),
+    h("p", renderFirst("told", told, (user) => [renderUser(user), " "], "span")),
   );
 }
 
 /** Render the first items, and a `tag` with a button for the others. A shared memory may have reached thousands. */
-function renderFirst(items, render, tag) {
-  const first = items.slice(0, FIRST_ITEMS).map(render);
-  if (items.length <= FIRST_ITEMS) return first;
-  const onclick = () => more.replaceWith(...items.slice(FIRST_ITEMS).flatMap(render));
+function renderFirst(name, items, render, tag) {
+  if (items.length <= FIRST_ITEMS || expandedLists.has(name)) return items.map(render);
+  function onclick() {
+    expandedLists.add(name);
+    more.replaceWith(...items.slice(FIRST_ITEMS).flatMap(render));
+  }
   const more = h(tag, h("button.link", { type: "button", onclick }, `Show all ${items.length.toLocaleString("en")}`));
-  return [...first, more];
+  return [...items.slice(0, FIRST_ITEMS).map(render), more];
 }
 
 const renderList = (title, items, render) =>
-  renderSection(`${title}: ${items.length.toLocaleString("en")}`, renderFirst(items, render, "li"));
+  renderSection(`${title}: ${items.length.toLocaleString("en")}`, renderFirst(title, items, render, "li"));
 
 /** Return the tool calls that may have rested on what is undone. The chat route stores only a call's id. */
 function renderCalls(calls) {
@@ -208,12 +235,12 @@ function renderCalls(calls) {
   });
 }
 
-function renderLeftovers({ changes, conflicts, answers }, selection, hasPossible = false) {
-  const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
-  const others = answers.filter(({ id }) => !echoes.has(id));
+/** Return the conflicts, and the answers that are not `listed` elsewhere. */
+function renderLeftovers({ conflicts, answers }, selection, listed) {
+  const others = answers.filter((answer) => !listed.has(answer));
   return [
     renderItems("Conflicts, which stay as they are", conflicts),
-    renderList(`${echoes.size || hasPossible ? "Other answers" : "Answers"} that were given any of this`, others, (answer) =>
+    renderList(`${listed.size ? "Other answers" : "Answers"} that were given any of this`, others, (answer) =>
       renderQuote(answer, answer.user !== selection.user && ["to ", renderUser(answer.user)]),
     ),
   ];

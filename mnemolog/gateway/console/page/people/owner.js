@@ -21,13 +21,14 @@ export async function loadOwner(user, agent) {
     read("memories", { retired: true }),
     read("conversations"),
   ]);
-  return { user, agent, person, memories, retired, conversations, entries: [], erasedNearby: 0 };
+  return { user, agent, person, memories, retired, conversations, entries: [], hasHistory: false, erasedNearby: 0 };
 }
 
 /** Add an owner's entries of the log, which only auditors may read. */
 export async function loadHistory(owner) {
-  if (!hasRight("auditor")) return;
+  if (!hasRight("auditor") || !owner.agent) return;
   const history = await request("audit/history", { query: { agent: owner.agent, user: owner.user } });
+  owner.hasHistory = true;
   owner.erasedNearby = history.unknownStreams;
   owner.entries = history.entries
     .filter((entry) => entry.time !== null)

@@ -2,8 +2,9 @@
 
 import { readPages, request } from "../frame/api.js";
 import { $, h, renderTime, userText } from "../frame/dom.js";
+import { fetchLogCursor, watchErasures } from "../frame/feed.js";
 import { normalizeName, plural } from "../frame/format.js";
-import { hasRight, mayAdd, navigate, session } from "../frame/frame.js";
+import { hasRight, mayAdd, navigate, route, saveRoute, session } from "../frame/frame.js";
 import { createTable } from "../frame/table.js";
 import { addMemory } from "../memories/edit.js";
 
@@ -26,7 +27,7 @@ export async function showPeople() {
   let rows = [],
     more = true,
     first;
-  const at = location.hash,
+  const cursor = await fetchLogCursor(),
     count = h("span.sub.small", { role: "status" });
   const figure = (n) => h("span.right.num.opt", n ? n.toLocaleString("en") : "–");
   const changes = loadLastChanges(),
@@ -58,9 +59,14 @@ export async function showPeople() {
   const filter = h("input.wide", {
     type: "search",
     id: "filter",
+    value: route.q,
     placeholder: "Part of a name",
     "aria-label": "Find a user",
-    oninput: () => narrow(),
+    oninput: () => {
+      route.q = filter.value;
+      saveRoute();
+      narrow();
+    },
     onkeydown: (event) => {
       if (event.key === "Enter" && first) navigate(["person", first], { at: null });
     },
@@ -76,9 +82,10 @@ export async function showPeople() {
   );
   function narrow() {
     const wanted = normalizeName(filter.value).toLowerCase(),
-      found = wanted ? rows.filter((one) => normalizeName(one.user).toLowerCase().includes(wanted)) : rows;
+      found = wanted ? findUsers(rows, filter.value) : rows;
     count.textContent = `${wanted ? `${found.length.toLocaleString("en")} of ` : ""}${plural(rows.length, "user", "users")}${more ? ", loading more" : ""}`;
-    first = wanted && found[0]?.user;
+    // While the list is loading, the user with exactly this name may still be missing.
+    first = wanted && (!more || found[0]?.user === filter.value) && found[0]?.user;
     table.whole.classList.toggle("no-spaces", !rows.some(({ spaces, sessions }) => spaces || sessions));
     table.set(found);
     none.hidden = found.length > 0 || more;
@@ -104,8 +111,7 @@ export async function showPeople() {
     order(rows);
     if (table.whole.isConnected) narrow();
   });
-  await readPages("people", {}, (items, further) => {
-    if (location.hash !== at) return false;
+  function showItems(items, further) {
     order(items);
     more = further;
     if (!rows.length && !more && session.user) $("main").replaceChildren(renderNoOwnData());
@@ -115,7 +121,17 @@ export async function showPeople() {
       narrow();
     }
     return true;
-  });
+  }
+  await readPages("people", {}, showItems);
+  watchErasures(cursor, async () => showItems(await readPages("people"), false));
+}
+
+/** Return the users whose name contains a text. The exact name comes first, then names that differ only in spelling or case. */
+function findUsers(rows, text) {
+  const simplify = (name) => normalizeName(name).toLowerCase();
+  const wanted = simplify(text);
+  const rank = ({ user }) => (user === text ? 0 : simplify(user) === wanted ? 1 : 2);
+  return rows.filter(({ user }) => simplify(user).includes(wanted)).sort((left, right) => rank(left) - rank(right));
 }
 
 /* Somebody who sees only their own data, and has none: perhaps agents know them by another name. */

@@ -3,8 +3,9 @@
 import { formatLoadedCount, renderConversations, renderSessions, selectSessions } from "../conversations/list.js";
 import { renderTrialButton } from "../conversations/trial.js";
 import { request } from "../frame/api.js";
-import { $, downloadJson, fill, h, renderRow, showToast, userText } from "../frame/dom.js";
-import { formatActor, plural, shorten } from "../frame/format.js";
+import { $, downloadJson, fill, h, keepPlace, renderRow, showToast, userText } from "../frame/dom.js";
+import { fetchLogCursor } from "../frame/feed.js";
+import { formatActor, formatMoment, plural, shorten } from "../frame/format.js";
 import { createSearch } from "../frame/forms.js";
 import {
   explainAuditor,
@@ -15,9 +16,8 @@ import {
   navigate,
   route,
   showPastBanner,
-  trackScreen,
 } from "../frame/frame.js";
-import { createSlider } from "../frame/time.js";
+import { showSlider } from "../frame/time.js";
 import { describeAction, isReadMark, renderFactText } from "../log/facts.js";
 import { showMemory } from "../memories/details.js";
 import { addMemory } from "../memories/edit.js";
@@ -27,15 +27,13 @@ import { renderMemories, renderRetired } from "../memories/list.js";
 import { undoWriter } from "../memories/undo.js";
 import { erasePerson } from "./erase.js";
 import { loadHistory, loadOwner, loadReads, personPath, selectEntries, selectState } from "./owner.js";
-import { fetchLogCursor, showUnknownPerson, watchOwner } from "./watching.js";
+import { showUnknownPerson, watchOwner } from "./watching.js";
 
 const READS = { search: "search", audit: "inspection", list: "listing", read: "read", count: "count" };
 
 export async function showPerson(user, agent, requestedTab) {
-  const isCurrent = trackScreen();
   const cursor = await fetchLogCursor();
   const owner = await loadOwner(user, agent);
-  if (!isCurrent()) return;
   if (!owner) {
     showUnknownPerson(user);
     return;
@@ -44,16 +42,33 @@ export async function showPerson(user, agent, requestedTab) {
   const time = h("div");
   const tabBar = h("nav.tabs", { "aria-label": "About this user" });
   const area = h("div");
-  const title = renderTitle(owner, watchOwner(owner, cursor));
-  if (!owner.agent) {
-    const drawSpaces = () => fill(area, renderSpaces(owner.person, drawSpaces));
-    fill($("main"), h("div.head", title), area);
-    drawSpaces();
-    return;
+  const hold = h("div");
+  const title = renderTitle(owner, watchOwner(owner, cursor, reload));
+  const isMemory = (entry) => entry.what.startsWith("memory");
+  let reads = [];
+  let loading = null;
+
+  async function reload() {
+    await loading; // The first history could otherwise arrive later, and bring back what was erased.
+    const current = await loadOwner(user, owner.agent);
+    if (!current) {
+      showUnknownPerson(user);
+      return;
+    }
+    if (hasRight("auditor")) [reads] = await Promise.all([loadReads(current), loadHistory(current)]);
+    Object.assign(owner, current);
+    if (!area.isConnected) return;
+    if (hasRight("auditor")) showSlider(time, owner.entries, draw, isMemory);
+    keepPlace(area, draw);
   }
 
-  let reads = [];
   function draw() {
+    fill(hold, renderHold(owner.person.hold));
+    if (owner.agent) drawTabs();
+    else fill(area, renderSpaces(owner.person, draw));
+  }
+
+  function drawTabs() {
     const { memories, retired, conversations } = selectState(owner);
     const entries = selectEntries(owner).filter((entry) => !isReadMark(entry));
     const tabs = [
@@ -92,17 +107,20 @@ export async function showPerson(user, agent, requestedTab) {
     );
     showPastBanner();
   }
+
+  if (!owner.agent) {
+    fill($("main"), h("div.head", title, hold), area);
+    draw();
+    return;
+  }
   const search = { memories: "Search memories", talks: "Search messages" }[tab];
-  fill($("main"), h("div.head", title, time, tabBar), search && h("div.head.ask", createSearch(search, draw)), area);
+  fill($("main"), h("div.head", title, hold, time, tabBar), search && h("div.head.ask", createSearch(search, draw)), area);
   if (hasRight("auditor")) {
     fill(time, h("progress.thin", { "aria-label": "Reading the log" }));
     if (route.at === null && !route.q) draw(); // a long history takes a while
-    [reads] = await Promise.all([loadReads(owner), loadHistory(owner)]);
-    if (!isCurrent()) return;
-    fill(
-      time,
-      owner.entries.length > 0 && createSlider(owner.entries, draw, (entry) => entry.what.startsWith("memory")),
-    );
+    loading = Promise.all([loadReads(owner), loadHistory(owner)]);
+    [reads] = await loading;
+    showSlider(time, owner.entries, draw, isMemory);
   } else fill(time, explainAuditor("Viewing the past"));
   draw();
   if (route.id && $("pane").hidden) showMemory(owner, route.id);
@@ -129,7 +147,6 @@ function renderTitle(owner, news) {
     h("h1", userText(user)),
     agent && h("label.sub", "Agent ", agents.length > 1 ? h("select", { onchange }, options) : h("b", userText(agent))),
     user === SHARED && h("span.chip", "Shared with everybody"),
-    person.hold && h("span.chip.then", "Legal hold"),
     news,
     h("span.gap"),
     h(
@@ -137,11 +154,17 @@ function renderTitle(owner, news) {
       agent && renderTrialButton(owner),
       mayAdd() && h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
       agent && mayChange() && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
-      agent && mayChange() && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
+      mayChange() && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
       h("button.little", { onclick: exportPerson }, "Export"),
       mayChange() && hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
     ),
   );
+}
+
+/** A user's own credential is not told the reasons. */
+function renderHold(hold) {
+  const reasons = hold?.reasons.map((reason, n) => [n ? "; " : ": ", userText(reason)]);
+  return hold && h("p.note.then", `Legal hold since ${formatMoment(hold.created)}`, reasons);
 }
 
 function renderSpaces(person, redraw) {

@@ -1,13 +1,10 @@
-/* While a person is shown: offer to load changes, and remove the data if the person is erased. */
+/* While a person is shown: offer to load changes, and remove whatever is erased. */
 
-import { ApiError, request } from "../frame/api.js";
-import { $, h, userText } from "../frame/dom.js";
-import { followLog } from "../frame/feed.js";
+import { $, fill, h, userText } from "../frame/dom.js";
+import { watchErasures } from "../frame/feed.js";
 import { plural } from "../frame/format.js";
-import { hasRight, hooks, makeLink, showPane } from "../frame/frame.js";
+import { hooks, makeLink, showPane } from "../frame/frame.js";
 import { fetchPerson } from "./owner.js";
-
-const DEBOUNCE = 200;
 
 /** Show that there is no data about a person. */
 export function showUnknownPerson(name) {
@@ -27,39 +24,37 @@ export function showUnknownPerson(name) {
   );
 }
 
-/** Return the place in the log where `watchOwner` begins. Call this before reading the data to show. */
-export const fetchLogCursor = async () =>
-  hasRight("auditor") ? (await request("audit/changes", { query: { limit: 1 } })).latest : null;
+const toId = (stream) => stream.split("/").at(-1);
+const summarize = ({ agents, spaces }) => JSON.stringify([agents, spaces]);
 
-/** Watch an owner from a place in the log until the screen is closed; return the element that shows changes. */
-export function watchOwner(owner, from) {
+/** Watch an owner from a place in the log, and call `reload` after an erasure. Return the element that shows changes. */
+export function watchOwner(owner, cursor, reload) {
   const note = h("span", { role: "status" });
-  let count = 0,
-    timer;
-  async function checkPerson() {
-    try {
-      await fetchPerson(owner.user);
-    } catch (error) {
-      if (error instanceof ApiError && error.status === 404 && note.isConnected) showUnknownPerson(owner.user);
-      return;
-    }
-    if (note.isConnected) countChanges(1);
+  const changedIds = new Set();
+  let count = 0;
+
+  function isAffected(entries) {
+    const own = entries.filter(({ invokerID }) => invokerID === owner.user);
+    for (const { stream } of own) changedIds.add(toId(stream));
+    count += own.filter(({ agentID }) => agentID === owner.agent).length;
+    if (count) fill(note, h("button.little.main", { onclick: () => hooks.show() }, `Show ${plural(count, "new change")}`));
+
+    const erasures = entries.filter(({ took }) => took);
+    if (!erasures.length) return false;
+    if (!owner.hasHistory) return true; // Only the history has the ids of conversations.
+    const { sessions, spaces } = owner.person;
+    const ids = new Set([...[...sessions, ...spaces].map(({ id }) => id), ...owner.entries.map(({ stream }) => toId(stream))]);
+    // An erasure names no user, and the end of a user's erasure or hold has an id of its own.
+    return erasures.some(({ stream }) => ids.has(toId(stream)) || changedIds.has(toId(stream)) || stream.includes("/person/"));
   }
-  function countChanges(more) {
-    count += more;
-    note.replaceChildren(
-      h("button.little.main", { onclick: () => hooks.show() }, `Show ${plural(count, "new change")}`),
-    );
+
+  async function reloadAll() {
+    const counted = count;
+    await reload();
+    count -= counted;
+    if (!count) fill(note);
   }
-  if (from !== null)
-    followLog(from, { find: owner.user.trim().slice(0, 200) }, (entries) => {
-      const mine = entries.filter((entry) => entry.invokerID === owner.user && entry.agentID === owner.agent).length;
-      if (mine) countChanges(mine);
-      const streams = new Set(owner.entries.map((entry) => entry.stream));
-      if (entries.some((entry) => entry.took && streams.has(entry.stream))) {
-        clearTimeout(timer);
-        timer = setTimeout(checkPerson, DEBOUNCE);
-      }
-    });
+  const hasChanged = async () => summarize(await fetchPerson(owner.user)) !== summarize(owner.person);
+  watchErasures(cursor, reloadAll, { query: { find: owner.user.trim().slice(0, 200) }, isAffected, hasChanged });
   return note;
 }

@@ -1,0 +1,139 @@
+/*
+ * The confirmation of every destructive action. It applies only the plan that it shows:
+ *
+ * 1. The button is not part of a form, and never gets the focus by itself, so a stray Enter does nothing.
+ * 2. The button is disabled for a moment whenever a plan appears, so a click that was meant for something else does nothing.
+ * 3. The plan is loaded again just before it is applied. If it has changed, it is shown instead.
+ */
+
+import { isTransient } from "./api.js";
+import { renderClose, showCard } from "./dialog.js";
+import { fill, h, keepPlace, userText } from "./dom.js";
+import { onErasure } from "./feed.js";
+import { renderError } from "./forms.js";
+import { createRestarter, wait } from "./scope.js";
+
+const ARMING_PAUSE = 600;
+const RETRY_PAUSE = 700;
+/** After this many changes in a row, the user may go ahead. Otherwise a busy writer could prevent an erasure. */
+const MOST_CHANGES = 2;
+const CHANGED = "The data has changed since the preview, so nothing was applied. This is the new plan.";
+const KEEPS_CHANGING = " The data keeps changing, so your next confirmation goes ahead even if it changes again.";
+
+export const renderWarnings = (warnings = []) =>
+  warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(warning)));
+
+/**
+ * Show an action's plan in a dialog, and apply it once it is confirmed. An action has:
+ *
+ * - `title`, and `isFinal` if it cannot be undone;
+ * - `load(signal)`, which returns the current plan. The plan's `warnings` are shown first;
+ * - `render(plan, controls)`. A choice calls `controls.replan` if the plan depends on it, or else `controls.update`;
+ * - `label(plan)` and `isReady(plan)`, for the button;
+ * - `identify(plan)`, optionally, which returns the part of a plan that must not change;
+ * - `apply(plan, current)`, which also shows the result;
+ * - `recover(plan, current)`, optionally, for when the response to `apply` was lost. If the current plan, which is null
+ *   if its subject is gone, shows that the action was carried out, it shows the result and returns true;
+ * - `isTyped`, if the user confirms by typing, so that the first plan needs no pause.
+ */
+export function confirmPlan(dialog, action, firstPlan = null) {
+  const { title, isFinal, identify = (plan) => plan } = action;
+  const button = h(`button.main${isFinal ? ".danger" : ""}`, { type: "button", disabled: true, onclick: confirm });
+  const area = h("fieldset.plan", h("p.quiet.loading", { role: "status" }, "Loading…"));
+  const status = h("div", { role: "status" });
+  const restart = createRestarter(dialog.signal);
+  const isSame = (left, right) => JSON.stringify(identify(left)) === JSON.stringify(identify(right));
+  let plan = null;
+  let isArmed = false;
+  let changeCount = 0;
+
+  function update() {
+    button.textContent = plan ? action.label(plan) : "";
+    button.hidden = !plan;
+    button.disabled = !(plan && isArmed && action.isReady(plan));
+  }
+
+  /** Disable the button, and end any earlier step. Return the signal for the next one. */
+  function disarm() {
+    isArmed = false;
+    update();
+    return restart();
+  }
+
+  async function show(next, signal, notice = null) {
+    plan = next;
+    area.disabled = false;
+    const final = isFinal && h("p.quiet.small", "This cannot be undone.");
+    keepPlace(area, () => fill(area, renderWarnings(plan.warnings), action.render(plan, { replan, update, confirm }), final));
+    fill(status, notice && h("p.note.then", { role: "alert" }, notice));
+    update();
+    if (notice || !action.isTyped) await wait(ARMING_PAUSE, signal);
+    isArmed = true;
+    update();
+  }
+
+  function showFailure(error) {
+    area.disabled = false;
+    if (error.status === 404 || !plan) {
+      plan = null;
+      fill(area);
+    }
+    const retry = error.status !== 404 && h("button.little", { onclick: () => replan() }, "Preview again");
+    fill(status, h("div.goes", renderError(error), h("div", retry)));
+    update();
+  }
+
+  async function replan(notice = null) {
+    const signal = disarm();
+    try {
+      await show(await action.load(signal), signal, notice);
+    } catch (error) {
+      showFailure(error);
+    }
+  }
+
+  async function confirm() {
+    if (button.disabled) return;
+    const signal = disarm();
+    area.disabled = true;
+    dialog.querySelector("h2").focus({ preventScroll: true });
+    for (let isSent = false; ; await wait(RETRY_PAUSE, signal)) {
+      try {
+        const current = await action.load(signal).catch((error) => {
+          if (isSent && error.status === 404) return null;
+          throw error;
+        });
+        if (isSent && action.recover?.(plan, current)) return;
+        if (current && !isSame(plan, current) && changeCount < MOST_CHANGES) {
+          changeCount += 1;
+          const notice = isSent ? "The response was lost, and this is what remains to be done." : CHANGED;
+          await show(current, signal, notice + (changeCount === MOST_CHANGES ? KEEPS_CHANGING : ""));
+          return;
+        }
+        isSent = true;
+        await action.apply(plan, current ?? plan);
+        return;
+      } catch (error) {
+        if (!isTransient(error)) {
+          if (error.reason === "version-mismatch") replan(CHANGED);
+          else showFailure(error);
+          return;
+        }
+        fill(status, h("p", h("span.wait.inline"), userText(error.message), " Trying again."));
+      }
+    }
+  }
+
+  /** Remove from the plan what somebody else has erased. */
+  async function dropErased() {
+    const isIdle = () => plan && area.isConnected && !area.disabled;
+    if (!isIdle()) return;
+    const current = await action.load(dialog.signal).catch(() => null);
+    if (isIdle() && !(current && isSame(plan, current))) replan(CHANGED);
+  }
+
+  showCard(dialog, title, [area, status], renderClose("Cancel"), button);
+  onErasure(dropErased, dialog.signal);
+  if (firstPlan) show(firstPlan, disarm());
+  else replan();
+}

@@ -1,0 +1,112 @@
+"""Say what a feed entry means, where its kind alone would mislead.
+
+All erasures have the kind `erased`, and so does the release of a legal hold, which erases the holder's name. A hold is
+also written to many slots. Deciding this here keeps every reader's words, counts and receipts in agreement.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from mnemolog.audit.past.history import HistoryEntry
+from mnemolog.domain.aggregates.message import message_of
+from mnemolog.domain.aggregates.person import PersonErased, PersonHeld
+from mnemolog.domain.aggregates.session import sequence_of
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.schema import Payload
+from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.projections.views import keys
+from mnemolog.service.audit.feed_entry import FeedMeaning, FeedReceipt
+
+RELEASED = "person-released"
+"""The name under which a filter finds the release of a hold."""
+_PLURALS = {
+    "memory": "memories",
+    "message": "messages",
+    "event": "events",
+    "conversation": "conversations",
+    "session": "sessions",
+    "space": "spaces",
+}
+
+
+def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bool) -> FeedMeaning | None:
+    """Return the meaning of an erasure, a soft deletion or a hold, and None for any other entry.
+
+    `is_deleted` says whether `find_deleted` has returned this entry's fact.
+    """
+    item = name_item(entry.stream, entry.subject)
+    match payload:
+        case PersonHeld() | PersonErased(ends="hold"):
+            # Every hold is written to the tenant's own slot. The others are copies.
+            if entry.slot != slot_of(tenant_of(entry.stream)):
+                return FeedMeaning(action="bookkeeping", item="hold")
+            return FeedMeaning(action="held" if isinstance(payload, PersonHeld) else "released", item="hold")
+        case PersonErased(ends="erasure"):
+            records = payload.count_records()
+            return FeedMeaning(action="erased", item=item, records=records, receipt={"id": own_id(entry.stream)})
+        case PersonErased():
+            return FeedMeaning(action="bookkeeping", item=item)
+        case Erased():
+            return _describe_erasure(entry, payload, item)
+        case Payload() if entry.what.endswith("-deleted"):
+            return FeedMeaning(action="deleted", item=item, counts=_count_items([item]))
+        case _:
+            return FeedMeaning(action="hidden", item=item) if is_deleted else None
+
+
+async def find_deleted(store: Store, partition: int, hidden: Sequence[Fact]) -> set[int]:
+    """Return the offsets of those hidden facts whose event, session or space is soft-deleted, and awaits erasure."""
+    row_keys: dict[int, str] = {}
+    for fact in hidden:
+        identifier = own_id(fact.stream)
+        item = name_item(fact.stream, fact.subject)
+        if item == "event":  # An event keeps its row until it is erased.
+            row_keys[fact.offset] = keys.event(fact.tenant, identifier, sequence_of(fact.subject))
+        elif item in {"session", "space"}:
+            row_keys[fact.offset] = keys.hidden_key(fact.tenant, item, identifier)
+    rows = await store.rows(partition, list(row_keys.values())) if row_keys else []
+    return {offset for offset, row in zip(row_keys, rows, strict=True) if row is not None}
+
+
+def name_kinds(entry: HistoryEntry, payload: Payload | None) -> set[str]:
+    """Return the kinds under which a filter finds an entry."""
+    return {entry.what, RELEASED} if isinstance(payload, PersonErased) and payload.ends == "hold" else {entry.what}
+
+
+def name_item(stream: str, subject: str) -> str:
+    """Return the kind of item that a subject names, such as "event" for `event/7`."""
+    kind = subject.partition("/")[0] if "/" in subject else kind_of(stream)
+    return "conversation" if kind == "group" else kind
+
+
+def _describe_erasure(entry: HistoryEntry, erasure: Erased, item: str) -> FeedMeaning:
+    identifier = own_id(entry.stream)
+    subjects = {stub.subject for stub in erasure.took} - {identifier}
+    is_unfinished = getattr(erasure, "left", False)
+    # An item that takes several steps is counted by the last one.
+    items = [] if is_unfinished else [name_item(entry.stream, subject) for subject in subjects]
+    if erasure.ended:
+        item = name_item(entry.stream, identifier)
+        items.append(item)
+    has_expired = entry.expired or getattr(erasure, "expired", False)
+    meaning = FeedMeaning(action="expired" if has_expired else "erased", item=item, counts=_count_items(items))
+
+    # A receipt covers one whole stream, message or event. Any other would say that data remains.
+    if erasure.ended:
+        meaning["receipt"] = {"id": identifier, "conversation": True} if item == "conversation" else {"id": identifier}
+    elif len(subjects) == 1 and not is_unfinished and entry.subject in subjects:
+        meaning["receipt"] = _name_entry_receipt(identifier, entry.subject, item)
+    return meaning
+
+
+def _name_entry_receipt(stream_id: str, subject: str, item: str) -> FeedReceipt:
+    return {"id": stream_id, "event": sequence_of(subject)} if item == "event" else {"id": message_of(subject)}
+
+
+def _count_items(items: Iterable[str]) -> dict[str, int]:
+    return dict(Counter(_PLURALS[item] for item in items if item in _PLURALS))
