@@ -32,7 +32,7 @@ class Change:
     - `removed` means that you must delete the item and its contents. A session contains its events, and a space
       contains the sessions whose `fields["space"]` is its id.
     - `event` is the event as queries would return it now, so it may already include later changes. It is None if the
-      event has been removed, or if its session was created through DataRobot's SDK.
+      event has been withdrawn or removed, or if its session was created through DataRobot's SDK.
     - `fields` has the values that this change has set. The text of a memory or message is `fields["content"]`.
     - `writer` made the change at `time`. `user` and `agent` own the item, and are None for removed items.
     """

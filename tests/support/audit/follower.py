@@ -29,7 +29,8 @@ class Follower:
                 return self
 
     def list_events(self, user):
-        return [item for (_, subject), item in self.items.items() if "event/" in subject and item.get("user") == user]
+        events = [item for (_, subject), item in self.items.items() if "event/" in subject]
+        return [event for event in events if event.get("user") == user and not event.get("withdrawn")]
 
     def _apply(self, entry):
         key = entry["stream"], entry["subject"]

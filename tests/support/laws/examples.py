@@ -79,6 +79,12 @@ EXAMPLES = {
     "a hold outranks a rule": "a=recorded; b=hold; c=one type expires",
     "a hold keeps an event": "a=recorded; b=hold; c=delete session@a; d=delete event@a; e=messages expire",
     "a plan erases an event for good": "a=recorded; b=update event@a; c=back up; d=erase word@a; e=restore backup",
+    "a withdrawn event stays so until it is reinstated": (
+        "a=recorded; b=withdraw event@a; c=retry@a; d=move; e=reinstate event@a; f=update event@a"
+    ),
+    "a restore withdraws an event again": "a=recorded; b=back up; c=withdraw event@a; d=restore backup",
+    "a withdrawn event expires": "a=recorded in batch; b=withdraw event@a; c=messages expire",
+    "a hold keeps a withdrawn event": "a=recorded; b=hold; c=withdraw event@a; d=erase word@a; e=reinstate event@a",
     "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
     "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
     # Holds

@@ -60,6 +60,9 @@ def _take_snapshot(story) -> Snapshot:
 
 def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> Iterator[str]:
     stored_ids = {identifier for items in present.lists.values() for identifier in items}
+    if "withdraw event" in story.rows.values():  # Queries omit a withdrawn event, although it is still stored.
+        events = story.memory.replay(user=story.user).events
+        stored_ids |= {f"{event.session_id}/{event.sequence}" for event in events if event.withdrawn}
     # An agent's erasure records can only be located while some stored data still refers to that agent.
     has_agent = any(items for name, items in present.lists.items() if not name.startswith("session"))
 
@@ -118,5 +121,5 @@ def _group_items(replay) -> defaultdict[str, list]:
     for message in replay.messages:
         lists[f"chat {message.conversation}"].append(message)
     for event in replay.events:
-        lists[f"session {event.session}"].append(event)
+        lists[f"session {event.session}"] += [] if event.withdrawn else [event]
     return lists

@@ -20,6 +20,7 @@ STATES = [
     "b=noted in chat",
     "b=imported",
     "b=recorded",
+    "b=recorded; c=withdraw event@b",
     "b=paid by run",
     "b=waiting",
     "b=paid in session",

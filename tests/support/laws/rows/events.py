@@ -11,6 +11,24 @@ def update_event(story, thing):
     story.expect.has(thing.tag, View.EVENTS | View.STORE)
 
 
+def withdraw_event(story, thing):
+    _, event = _need_event(story, thing)
+    plan = story.memory.undo(writer=event.writer, user=story.user, since=event.stored, until=event.stored)
+    need([change.action for change in plan.changes] == ["withdraw"])  # An import can store several items at once.
+    story.send_twice(plan.apply)
+    for word in thing.words:
+        story.expect.gone(word, View.EVENTS)
+
+
+def reinstate_event(story, thing):
+    events = [event for session in story.me.export()["sessions"] for event in session["events"]]
+    event = need([event for event in events if event.get("withdrawn") and str(thing.fact) in str(event["body"])])[0]
+    story.send_twice(story.memory.undo(of=event["undo"], user=story.user).apply)
+    story.expect.lift(lambda ban: ban.word in thing.words and story.rows.get(ban.cause) == "withdraw event")
+    story.expect.may_change([thing], View.EVENTS)
+    story.expect.has(thing.fact, View.EVENTS)
+
+
 def delete_event(story, thing):
     session, event = _need_event(story, thing)
     story.send_twice(lambda: session.delete_event(event.sequence, expected=event.updated))
