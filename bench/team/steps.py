@@ -39,6 +39,7 @@ class Context:
     session: str = "SESSION"
     space: str = "SPACE"
     erasure: str = "ERASURE"
+    undo: str = "UNDO"
     question: str = "QUESTION"
     given: Any = None
     history: Sequence[Mapping[str, str]] = ()

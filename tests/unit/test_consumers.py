@@ -1,8 +1,13 @@
 """Tests for the decoder used by third-party projections, on the bytes that a sequencer sends to Kafka."""
 
+import runpy
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
-from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
+from mnemolog.consumers import EventWithdrawn, Malformed, MessageAdded, SessionCreated, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.workers.log.kafka_records import group_by_topic
 from tests.support import sample_commands
@@ -36,3 +41,30 @@ def test_the_decoder_passes_through_unknown_fact_types_and_rejects_foreign_recor
 @pytest.mark.parametrize("key", [b"ann@example.org", "position", b"\xff", None])
 def test_a_record_that_is_not_a_fact_is_skipped(key):
     assert decode_record(key, b'{"specversion": "1.0"}', [("ce_id", b"\xff")]) is None
+
+
+def test_the_faust_example_applies_withdrawals(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_KAFKA", "localhost:1")
+    monkeypatch.setattr("mnemolog.faust_app.create_app", lambda *_, **__: (Mock(), None))
+    example = runpy.run_path(str(Path(__file__).parents[2] / "examples" / "faust_projection.py"))
+    partition = Partition()
+
+    def apply(command):
+        changes = decode_all(partition.run(command))
+        for change in changes:
+            example["copy_event"](change)
+        return changes, example["database"].execute("SELECT type, current FROM events").fetchall()
+
+    with closing(example["database"]):
+        changes, _ = apply(sample_commands.add_event())
+        (opened,) = (change for change in changes if isinstance(change.payload, SessionCreated))
+        ids = opened.payload.space, opened.id
+        assert apply(sample_commands.update_events(*ids, sample_commands.change(0, type="paid")))[1] == [("paid", 1)]
+
+        (change,), rows = apply(sample_commands.update_events(*ids, sample_commands.withdraw_event(0, "undo-1")))
+        assert (change.id, change.payload) == (f"{opened.id}/0", EventWithdrawn(withdrawn=True, undo="undo-1"))
+        assert rows == [("paid", 0)]
+        reinstatement = sample_commands.withdraw_event(0, "undo-2", withdrawn=False)
+        assert apply(sample_commands.update_events(*ids, reinstatement))[1] == [("paid", 1)]
+        assert apply(sample_commands.delete_event(*ids, 0))[1] == []

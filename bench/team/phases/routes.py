@@ -56,6 +56,7 @@ def _query_events(context: Context) -> Iterator[Step]:
     yield Request("GET /sessions", {**_PAGE, "where": '{"metadata.status": "failed"}'}, label="where nothing matches")
     yield Request("GET /events", _PAGE)
     yield Request("GET /events", {**_PAGE, "type": "absent"})
+    yield Request("GET /events", {**_PAGE, "writer": context.writer})
     yield Request("GET /events", {**_USER, **_PAGE, "order": "newest"})
     yield Request("GET /events", {**in_session, "last": 1_000})
 

@@ -27,6 +27,7 @@ from tests.support.sample_commands import (
     execute,
     update_events,
     update_session,
+    withdraw_event,
 )
 
 pytestmark = pytest.mark.unit
@@ -192,4 +193,12 @@ def test_guarantee_4_an_extraction_cannot_hide_an_event_that_it_has_not_read(wri
 
     story.when(complete_extraction(*where(story), through=to_text(read_through))).refused(Reason.STALE_EVENT)
     story.when(complete_extraction(*where(story), through=to_text(newer.time)))
+    story.then(ExtractionCompleted, SessionDeleted)
+
+
+def test_a_withdrawn_event_does_not_keep_an_extraction_from_completing() -> None:
+    story = session(strategy("extract_memories", eventCount=2))
+    read_through = story.when(append_events(*where(story), event(), event())).facts[0].time
+    story.when(update_events(*where(story), withdraw_event(1)))
+    story.when(complete_extraction(*where(story), through=to_text(read_through)))
     story.then(ExtractionCompleted, SessionDeleted)

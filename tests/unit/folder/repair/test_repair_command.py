@@ -291,3 +291,25 @@ def test_a_usage_log_that_is_lost_with_its_index_is_reported(repair):
     report = repair("closed")
     assert "nothing is lost" not in report
     assert report.endswith("incomplete: the new folder lacks an unknown number of usage records\n")
+
+
+@pytest.mark.parametrize("has_commands", [True, False])
+@pytest.mark.parametrize("damaged", ['"withdrawn":true', '"withdrawn":false', '"mark":"bad"'])
+def test_repair_keeps_withdrawals_reversible(repair: Callable[..., str], damaged: str, *, has_commands: bool) -> None:
+    """The damage is in the withdrawals, in the reinstatement, or in the events themselves."""
+    with Memory("closed", actor="judge") as memory:
+        session = memory.session("run", user="ann")
+        first, _ = session.add_many([{"type": "scored", "body": {"mark": "bad"}}] * 2)
+        mistake = memory.undo(writer="judge", until=first.stored).apply()
+        undone = memory.undo(writer="judge").apply()
+        memory.undo(of=mistake.id).apply()
+    if not has_commands:
+        execute("UPDATE commands SET value = NULL")
+    execute(f"UPDATE facts SET value = CAST(replace(value, '{damaged}', '\"x\":0') AS BLOB)")  # noqa: S608 -- constants
+    assert main(["audit", "verify", "--data", "closed"]) == 1
+
+    repair("closed")
+    with Memory("new") as memory:
+        assert [event.sequence for event in memory.events()] == [0]
+        memory.undo(of=undone.id).apply()
+        assert [event.body for event in memory.events()] == [{"mark": "bad"}] * 2
