@@ -11,10 +11,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, Any, ClassVar, Literal, Self
 
-from pydantic import BaseModel, ConfigDict, Field, model_validator
+from pydantic import ConfigDict, Field, model_validator
 
 from mnemolog.domain.aggregates.state import SessionState, StateReader, Strategy
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.deferred import DeferredModel
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Json, Payload
@@ -30,7 +31,7 @@ KINDS: tuple[StrategyKind, ...] = ("extract_memories", "soft_delete")
 Seconds = Annotated[int, Field(ge=1, le=_MAX_SECONDS)]
 
 
-class Trigger(BaseModel):
+class Trigger(DeferredModel):
     """A strategy's condition. Exactly one field must be set."""
 
     model_config = _STRICT
@@ -48,7 +49,7 @@ class Trigger(BaseModel):
         return self
 
 
-class Options(BaseModel):
+class Options(DeferredModel):
     """Options for memory extraction."""
 
     model_config = _STRICT
@@ -57,7 +58,7 @@ class Options(BaseModel):
     metadata: Json | None = None
 
 
-class LifecycleStrategy(BaseModel):
+class LifecycleStrategy(DeferredModel):
     """One strategy; only `extract_memories` has options."""
 
     model_config = _STRICT

@@ -52,6 +52,8 @@ _SIZES = struct.Struct("!IQ")  # frame prefix: header size and body size
 _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+OPEN_FOR_EVENTS = b"events"
+"""The argument of `OPEN` if the caller only reads events, so that the holder need not load the model yet."""
 
 
 class HolderGone(Exception):

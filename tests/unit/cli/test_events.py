@@ -1,6 +1,9 @@
 """`mnemolog events`."""
 
 import json
+import os
+import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -8,8 +11,9 @@ from contextlib import suppress
 import pytest
 
 from mnemolog import Memory
-from mnemolog.cli import events
+from mnemolog.cli import connection, events
 from mnemolog.cli.main import main
+from mnemolog.folder.sharing import holder
 from mnemolog.service.spaces import event_pages
 from tests.support.waiting import until
 
@@ -176,3 +180,24 @@ def test_following_prints_only_the_new_events_that_match_every_filter(tmp_path, 
     assert [(event["user"], event["session"], event["sequence"]) for event in printed] == [
         ("ida", "run", sequence) for sequence in matches[first : first + 3]
     ]
+
+
+def test_listing_events_loads_neither_the_model_nor_the_search(folder):
+    program = (
+        "import sys\n"
+        "from mnemolog.cli.main import main\n"
+        "from mnemolog.folder.sharing import holder\n"
+        "holder._UPKEEP_SECONDS = 3_600\n"
+        f"assert main(['events', '--limit', '1', '--data', {str(folder)!r}]) == 0\n"
+        "assert not {'numpy', 'mnemolog.recall.search'} & sys.modules.keys()\n"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, env=os.environ | {"MNEMOLOG_MODEL": "hashing"})
+
+
+def test_a_program_can_search_while_a_listing_holds_the_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(holder, "_UPKEEP_SECONDS", 3_600)
+    with connection._EventReader(tmp_path, model="hashing") as reader:
+        assert not reader.events()
+        assert not (tmp_path / "vectors").exists()
+        reader.add("Ann likes tea.", user="ann")
+        assert [hit.text for hit in reader.search("Ann likes tea.", user="ann", mode="meaning")] == ["Ann likes tea."]
