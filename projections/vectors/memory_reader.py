@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from mnemolog.domain.ports.storage import (
     Log,
@@ -29,11 +29,19 @@ class Page(NamedTuple):
     read_at: float
 
 
+@runtime_checkable
+class _Skimmable(Protocol):
+    """A log that can skip the facts of sessions without decoding them."""
+
+    async def skim_facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]: ...
+
+
 class MemoryReader:
     """Reads one partition. Callers track their own offsets; the only state here is one prefetched page."""
 
     def __init__(self, log: Log, store: Store, partition: int, pass_markers: Callable[[int, int], int]) -> None:
         self._log = log
+        self._read_facts = log.skim_facts if isinstance(log, _Skimmable) else log.facts
         self._store = store
         self._partition = partition
         self._pass_markers = pass_markers
@@ -45,8 +53,8 @@ class MemoryReader:
         return projected.offset if projected else 0
 
     async def read_records(self, start: int, limit: int) -> Sequence[FactRecord]:
-        """Read up to `limit` records, starting at an offset."""
-        return await self._log.facts(self._partition, start, limit)
+        """Read up to `limit` records, starting at an offset. Facts of sessions may be left out."""
+        return await self._read_facts(self._partition, start, limit)
 
     async def read_page(self, start: int, limit: int) -> Page:
         """Read up to `limit` records. The page ends after any transaction markers that follow the last record."""

@@ -9,9 +9,11 @@ import pickle
 import sqlite3
 import weakref
 from collections.abc import Iterator, MutableMapping
-from typing import TypeVar
+from typing import Any, TypeVar
 
 IN_MEMORY = 5_000  # the most entries that stay in memory
+_BUCKETS = 1 << 20
+_MISSING: Any = object()
 _V = TypeVar("_V")
 
 
@@ -21,14 +23,23 @@ class SpillingDict(MutableMapping[str, _V]):
     def __init__(self) -> None:
         self._recent: dict[str, _V] = {}  # these override the file's entries
         self._file: sqlite3.Connection | None = None
+        self._used_buckets = bytearray()
+        """Marks the hash buckets of the file's keys, so that looking up a new key rarely needs a query."""
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Return a key's value, or `default`."""
+        if (value := self._recent.get(key, _MISSING)) is not _MISSING:
+            return value
+        if file := self._find_file(key):
+            for (stored,) in file.execute("SELECT value FROM entries WHERE key = ?", (key,)):
+                return pickle.loads(stored)  # noqa: S301 -- only this object can write the file
+        return default
 
     def __getitem__(self, key: str) -> _V:
-        if self._file is None or key in self._recent:
-            return self._recent[key]
-        for (stored,) in self._file.execute("SELECT value FROM entries WHERE key = ?", (key,)):
-            value: _V = pickle.loads(stored)  # noqa: S301 -- only this object can write the file
-            return value
-        raise KeyError(key)
+        value: _V = self.get(key, _MISSING)
+        if value is _MISSING:
+            raise KeyError(key)
+        return value
 
     def __setitem__(self, key: str, value: _V) -> None:
         """Keep a value in memory, at least until the next assignment."""
@@ -37,9 +48,17 @@ class SpillingDict(MutableMapping[str, _V]):
         self._recent[key] = value
 
     def __delitem__(self, key: str) -> None:
-        stored = self._file is not None and self._file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
+        file = self._find_file(key)
+        stored = file is not None and file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
         if key in self._recent or not stored:
             del self._recent[key]  # raises KeyError if neither has it
+
+    def items(self) -> Iterator[tuple[str, _V]]:  # type: ignore[override]  # A view would send a query for each key.
+        """Yield all keys with their values."""
+        if self._file is None:
+            return iter(self._recent.items())
+        entries = self._spill().execute("SELECT key, value FROM entries")
+        return ((key, pickle.loads(stored)) for key, stored in entries)  # noqa: S301 -- as in `get`
 
     def __iter__(self) -> Iterator[str]:
         if self._file is None:
@@ -51,13 +70,20 @@ class SpillingDict(MutableMapping[str, _V]):
             return len(self._recent)
         return int(self._spill().execute("SELECT count(*) FROM entries").fetchone()[0])
 
+    def _find_file(self, key: str) -> sqlite3.Connection | None:
+        """Return the file if it may contain a key."""
+        return self._file if self._used_buckets and self._used_buckets[hash(key) % _BUCKETS] else None
+
     def _spill(self) -> sqlite3.Connection:
         """Move all entries to the file, which is created at first use, and return its connection."""
         if self._file is None:
             self._file = sqlite3.connect("", check_same_thread=False)
             weakref.finalize(self, self._file.close)
             self._file.executescript("PRAGMA journal_mode=OFF; CREATE TABLE entries (key TEXT PRIMARY KEY, value BLOB)")
+            self._used_buckets = bytearray(_BUCKETS)
 
+        for key in self._recent:
+            self._used_buckets[hash(key) % _BUCKETS] = True
         entries = ((key, pickle.dumps(value)) for key, value in self._recent.items())
         self._file.executemany("INSERT OR REPLACE INTO entries VALUES (?, ?)", entries)
         self._recent.clear()

@@ -9,7 +9,10 @@ A row's *places* say which sorted indexes list it, and with what score.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Any
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
@@ -45,29 +48,36 @@ class FoldedViews:
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
-        rows = self.rows
-        places = self.places
-        for op in self._project(fact):
-            match op:
-                case Put(key, fields):
-                    rows[key] = {**rows.get(key, {}), **fields}
-                    self.dropped.pop(key, None)
-                case Rank(key, family, index, score):
-                    rows.setdefault(key, {})
-                    places[key] = places.get(key, {}) | {family: (index, score)}
-                case Rescore(key, family, score) if family in places.get(key, ()):
-                    index, _ = places[key][family]
-                    places[key] |= {family: (index, score)}
-                case Move(key) if key in places:
-                    places[key] = {family: (op.rename(index), score) for family, (index, score) in places[key].items()}
-                case Unrank(key, family) if key in places:
-                    places[key] = {name: place for name, place in places[key].items() if name != family}
-                case Drop(key):
-                    self.rows.pop(key, None)
-                    self.places.pop(key, None)
-                    self.dropped[key] = fact.offset
-                case _:  # The change refers to an index that the row isn't in.
-                    pass
+        # A fact usually makes several changes to one row, so load and store the row only once.
+        for key, ops in groupby(self._project(fact), key=attrgetter("key")):
+            row, places = self.rows.get(key), self.places.get(key)
+            for op in ops:
+                match op:
+                    case Rank():
+                        row = row or {}
+                        places = {**(places or {}), op.family: (op.into, op.score)}
+                    case Put():
+                        row = {**(row or {}), **op.fields}
+                        if self.dropped.get(key) is not None:
+                            del self.dropped[key]
+                    case Rescore() if places and op.family in places:
+                        places = {**places, op.family: (places[op.family][0], op.score)}
+                    case Move() if places:
+                        places = {family: (op.rename(index), score) for family, (index, score) in places.items()}
+                    case Unrank() if places:
+                        places = {family: place for family, place in places.items() if family != op.family}
+                    case Drop():
+                        row = places = None
+                        self.rows.pop(key, None)
+                        self.places.pop(key, None)
+                        self.dropped[key] = fact.offset
+                    case _:  # The change refers to an index that the row isn't in.
+                        pass
+
+            if row is not None:
+                self.rows[key] = row
+            if places is not None:
+                self.places[key] = places
 
     def take_records(self, records: Sequence[FactRecord]) -> None:
         """Fold the facts among these records."""
@@ -79,10 +89,15 @@ class FoldedViews:
     def indexes(self) -> MutableMapping[str, tuple[int, int]]:
         """Return the digest and member count of every index."""
         digests = SpillingDict[tuple[int, int]]()
-        for key, places in self.places.items():
-            for index, score in places.values():
+        entries = iter(self.places.items())
+        while batch := list(islice(entries, _ROWS_AT_ONCE)):
+            members = defaultdict(list)
+            for key, places in batch:
+                for index, score in places.values():
+                    members[index].append((score, key))
+            for index, added in members.items():
                 digest, size = digests.get(index, (0, 0))
-                digests[index] = digest + digest_members([(score, key)]), size + 1
+                digests[index] = digest + digest_members(added), size + len(added)
         return digests
 
 
@@ -158,6 +173,8 @@ async def row_differences(
         if text := _compare_row(row, folded):
             wrong[row.key] = text
 
+    if not wrong and len(stored_keys) == len(folded.rows):  # Each stored row is expected, so none can be missing.
+        return wrong
     wanted_keys = folded.rows if rows is None else rows
     for key in wanted_keys:
         if key not in stored_keys and key in folded.rows:
@@ -192,7 +209,8 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     expected_fields = folded.rows.get(row.key)
     if expected_fields is None:
         return f"row {row.key} exists, but should not according to the log"
-    if row.said != canonical_json.text(expected_fields):  # the order of fields may differ, so compare the values
+    # Equal text proves equal values. Otherwise the order of fields or the spelling of a float may differ.
+    if row.said != canonical_json.dumps_without_fractions(expected_fields).decode():
         stored_fields = row.fields
         if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):
             fields = sorted(

@@ -1,5 +1,6 @@
 """Verification gives the same results when nearly all of its state is in temporary files."""
 
+import random
 import sqlite3
 from contextlib import closing
 
@@ -25,3 +26,18 @@ def test_spilling_to_disk_does_not_change_the_differences_found(tmp_path, monkey
     found = scenes.verify(path)[0].found.said
     assert f"row {key} is missing" in found
     assert any("lacks facts" in text for text in found)
+
+
+def test_a_spilling_dict_behaves_like_a_dict(monkeypatch):
+    monkeypatch.setattr(spilling, "IN_MEMORY", 3)
+    monkeypatch.setattr(spilling, "_BUCKETS", 16)
+    dice, spilled, plain = random.Random(1), spilling.SpillingDict(), {}
+    for step in range(500):
+        key = str(dice.randrange(30))
+        assert (spilled.get(key, "absent"), key in spilled) == (plain.get(key, "absent"), key in plain)
+        if dice.random() < 0.3:
+            assert spilled.pop(key, "absent") == plain.pop(key, "absent")
+        else:
+            spilled[key] = plain[key] = dice.choice([None, step])
+        if step % 50 == 0:
+            assert (dict(spilled.items()), len(spilled)) == (plain, len(plain))
