@@ -1,30 +1,15 @@
 """A gateway closes a request's connections to Kafka, whenever the client leaves."""
 
-import os
-from contextlib import suppress
-from pathlib import Path
-
 import pytest
 
 from mnemolog import Memory
 from tests.support.system.gateways import Workers
+from tests.support.system.sockets import list_connections, needs_proc
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not Path("/proc/net/tcp").exists(), reason="needs Linux")]
+pytestmark = [pytest.mark.system, needs_proc]
 LIVE = {"accept": "text/event-stream"}
-
-
-def count_connections(pid, servers):
-    """Return how many sockets a process has to the brokers, according to the kernel."""
-    ports = {int(server.rpartition(":")[2]) for server in servers.split(",")}
-    files = set()
-    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):
-            files.add(os.readlink(descriptor))  # noqa: PTH115 -- The target is not a path.
-
-    rows = [line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
-    return sum(int(row[2].rpartition(":")[2], 16) in ports and f"socket:[{row[9]}]" in files for row in rows)
 
 
 def test_fifty_clients_that_leave_the_live_feed_leave_no_connections_behind(kafka, redis, tmp_path):
@@ -36,7 +21,7 @@ def test_fifty_clients_that_leave_the_live_feed_leave_no_connections_behind(kafk
         assert len(gateway.http.get("/audit/changes?after=start").json()["entries"]) == 24
 
         def count():
-            return count_connections(gateway.popen.pid, cluster.servers)
+            return len(list_connections(gateway.popen.pid, cluster.servers))
 
         before, peak = count(), 0
         for number in range(50):
