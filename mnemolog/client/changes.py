@@ -34,6 +34,7 @@ class Change:
     - `event` is the event as queries would return it now, so it may already include later changes. It is None if the
       event has been withdrawn or removed, or if its session was created through DataRobot's SDK.
     - `fields` has the values that this change has set. The text of a memory or message is `fields["content"]`.
+      An undo sets an event's `fields["withdrawn"]` to true, and reversing that undo sets it to false.
     - `writer` made the change at `time`. `user` and `agent` own the item, and are None for removed items.
     """
 

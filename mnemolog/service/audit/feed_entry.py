@@ -94,7 +94,7 @@ class FeedEntry(TypedDict):
     ]
     cursor: NotRequired[Annotated[str, Field(description="with `shape=copy`, the `after` that follows this entry")]]
     event: NotRequired[
-        Annotated[SessionEvent, Field(description="with `shape=copy`, the event as it is now, if it was added by name")]
+        Annotated[SessionEvent, Field(description="with `shape=copy`, the event as `GET /events` would list it now")]
     ]
     took: NotRequired[Annotated[int, Field(description="for an erasure, the number of erased facts")]]
     meaning: NotRequired[FeedMeaning]

@@ -47,6 +47,8 @@ def test_guarantee_5_copies_stay_exact_with_concurrent_followers_and_a_restarted
             add_events(memory)
             memory.session("order", user="user-0").update(0, type="refunded")
             memory.session("order", user="user-1").delete_event(1)
+            wrong = memory.session("order", user="user-3").add("wrong")
+            memory.undo(writer=wrong.writer, user="user-3", since=wrong.stored).apply()
             memory.forget(user="user-2")
             copies = [EventCopy() for _ in range(4)]
             list(threads.map(follow, [memory] * len(copies), copies))

@@ -186,7 +186,7 @@ def test_following_an_address_without_a_server_fails_at_once():
 
 
 def write_at_random(memory, dice, copy):
-    """Append, update, delete and erase, while the copy reads a few entries now and then."""
+    """Append, update, delete, withdraw, reinstate and erase, while the copy reads a few entries now and then."""
     for _ in range(25):
         user = dice.choice(["ann", "bob", "cy"])
         session = memory.session(dice.choice(["order", "run"]), user=user)
@@ -200,6 +200,17 @@ def write_at_random(memory, dice, copy):
         else:
             session.delete_event(event.sequence)
         copy.read(memory, limit=dice.randrange(8))
+
+    for is_reversed in (True, False):
+        first, *_ = memory.session("deploy", user="ann").add_many([{"type": "wrong"}] * 3)
+        copy.read(memory)
+        undone = memory.undo(writer=first.writer, since=first.stored).apply()
+        copy.compare(memory)
+        assert first not in copy.events.values()
+        if is_reversed:
+            memory.undo(of=undone.id).apply()
+            copy.compare(memory)
+            assert first in copy.events.values()
     memory.forget(user="bob")
 
 

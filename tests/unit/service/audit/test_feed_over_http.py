@@ -60,6 +60,14 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
         compare_example(memory, copy)
         assert len(follower.catch_up().list_events("ida")) == 3
 
+        wrong = order.add("wrong")
+        compare_example(memory, copy)
+        undone = memory.undo(writer=wrong.writer, since=wrong.stored).apply()
+        compare_example(memory, copy)
+        memory.undo(of=undone.id).apply()
+        compare_example(memory, copy)
+        memory.undo(writer=wrong.writer, since=wrong.stored).apply()
+
         order.update(0, type="refunded", body={"b": 2})
         order.delete_event(1)
         memory.forget(user="ida")
