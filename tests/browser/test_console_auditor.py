@@ -97,6 +97,6 @@ def test_one_erasure_takes_a_few_rows_and_can_be_unfolded(browser, tmp_path):
 
         tab.click("8 sessions", "[role=row]")
         tab.click("Show all", "#pane button")
-        tab.see("30 events and 1 session erased")
+        tab.see("1 session erased")
         assert len(read_texts(tab, ".line")) > rows
         tab.ask("Page.close")

@@ -112,6 +112,58 @@ def test_forgetting_shows_the_servers_warnings_before_and_after(tab, memory):
     tab.see("answers that repeat a shared memory are not erased")
 
 
+def test_forgetting_erases_the_events_of_a_user_who_has_only_sessions(tab, memory):
+    run = memory.session("login", user="sessions")
+    run.add("typed", {"padding": "word " * 400, "password": "Quince"})
+    run.add("opened")
+    preview_forgetting(tab, "sessions", "Quince")
+    assert tab.read("dialog mark") == ["Quince"]
+    tab.click("Erase 1 event")
+    tab.see("1 event can no longer be read")
+    assert [event.type for event in run.events()] == ["opened"]
+
+
+def test_one_event_is_erased_from_its_session(tab, memory):
+    run = memory.session("order", user="single")
+    first, _ = run.add_many([{"type": "paid", "body": {"card": "Quince"}}, {"type": "shipped"}])
+    visit(tab, f"session/single/{first.session_id}")
+    tab.see("written by support-bot")
+    tab.click("Erase…", ".turn button")
+    tab.click("Erase it")
+    tab.see("1 event can no longer be read")
+    tab.click("Download the receipt")
+    tab.see(f"mnemolog-verify receipt erasure-{first.session_id}-0.json", 60)
+    tab.click("Done")
+    tab.see("Event 0 was erased")
+    assert [event.type for event in run.events()] == ["shipped"]
+
+
+def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, memory):
+    run = memory.session("refunds", user="rita")
+    good = run.add("approved")
+    with Memory(house.server.url, token=house.token(name="bad-deploy")) as bad:
+        bad.session("refunds", user="rita").add("approved", {"euros": 9999})
+    visit(tab, "log")
+    tab.click("9999", "[role=row]")
+    tab.click("Undo…", "aside button")
+    tab.click("Preview")
+    tab.see("Events to withdraw from queries: 1")
+    tab.click("Apply 1 change")
+    tab.see("Events withdrawn: 1")
+    assert run.events() == [good]
+    (undo_id,) = (text.split()[-1] for text in tab.read("dialog code"))
+    tab.click("Done")
+    tab.see("An event, by an undo")
+
+    visit(tab, f"session/rita/{good.session_id}")
+    tab.see("1 event, 1 withdrawn")
+    assert "written by bad-deploy" in tab.read(".turn")[1]
+    assert "updated" not in tab.read(".turn")[1]
+    memory.undo(of=undo_id, user="rita").apply()
+    visit(tab, f"session/rita/{good.session_id}")
+    tab.see("2 events")
+
+
 def test_an_undo_is_planned_again_when_a_tick_changes(tab, memory, model):
     learned = "Wants the refund sent quickly and safely by pigeon."
     _, talk = plant_account(memory, "ticks", "6666, by pigeon")

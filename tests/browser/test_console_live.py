@@ -233,6 +233,14 @@ def test_a_deleted_event_is_called_an_event_and_not_yet_erased(tab, api):
     tab.see("1 deleted event")
 
 
+def test_retention_is_shown_by_event_type(tab, house):
+    rules = {"eventDays": {"tool.result <b>": 7, "payment": None}}
+    with house.agent("officer", "admin") as officer:
+        wrote(officer, "PATCH", "/v1/admin/retentionConfig", **rules)
+    visit(tab, "erasures")
+    assert tab.read(".facts li")[:2] == ["payment until somebody erases them", "tool.result <b> 7 days"]
+
+
 def test_a_revoked_token_is_named(tab, house):
     house.token(name="old-desk")
     house.revoke("old-desk")
@@ -306,8 +314,9 @@ def test_a_forgotten_secret_leaves_the_recorded_searches(tab, memory):
     tab.click("Preview")
     tab.click("Erase the searches")
     tab.click("Done")
+    wait_until_gone(tab, "Quince")
     tab.see("Reads are summed")
-    assert "Quince" not in tab.text() + json.dumps(memory.export(user="seeker"), default=str)
+    assert "Quince" not in json.dumps(memory.export(user="seeker"), default=str)
 
 
 # ---- sessions

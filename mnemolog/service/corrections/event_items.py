@@ -12,7 +12,7 @@ from typing import Any, cast
 from mnemolog.domain.aggregates.session_commands import describe_event
 from mnemolog.domain.ports.queries import SessionRow
 from mnemolog.projections.person_records import EventRef
-from mnemolog.service.corrections.undo_models import SHOWN_CHARACTERS
+from mnemolog.service.corrections.undo_models import SHOWN_CHARACTERS, skip_to_match
 from mnemolog.service.ports import Ports
 
 _EVENT_ID = re.compile(r"([^/]+)/([0-9]{1,16})")  # such as `5f0c…/7`
@@ -23,12 +23,17 @@ def parse_event_ids(ids: Iterable[str]) -> list[EventRef]:
     return sorted({EventRef(match[1], int(match[2])) for match in map(_EVENT_ID.fullmatch, ids) if match})
 
 
-def describe_event_row(session: str, row: Mapping[str, Any], user: str, name: str | None) -> dict[str, Any]:
-    """Return the fields of an `UndoItem` for an event. `session` is the session's id, and `name` is its name."""
+def describe_event_row(
+    session: str, row: Mapping[str, Any], user: str, name: str | None, wanted: str | None = None
+) -> dict[str, Any]:
+    """Return the fields of an `UndoItem` for an event. `session` is the session's id, and `name` is its name.
+
+    If the event contains the text `wanted`, that part is shown.
+    """
     emitter = row["emitter"]
     return {
         "id": f"{session}/{row['sequence']}",
-        "text": describe_event(row)[:SHOWN_CHARACTERS] if row["body"] is not None else "",
+        "text": skip_to_match(describe_event(row), wanted)[:SHOWN_CHARACTERS] if row["body"] is not None else "",
         "user": user,
         "agent": (emitter.get("id") or "") if emitter["type"] == "agent" else "",
         "conversation": name,

@@ -119,10 +119,11 @@ class House:
             assert main([*arguments, "--tenant", TENANT, "--data", str(self.server.data), "--json"]) == 0
         return json.loads(printed.getvalue())
 
-    def agent(self, name: str) -> httpx.Client:
+    def agent(self, name: str, *roles: str) -> httpx.Client:
         """Return a freshly authenticated client for an agent."""
         if name not in self._secrets:
-            self._secrets[name] = self._operate("clients", "create", "--id", name)["secret"]
+            options = [f"--role={role}" for role in roles]
+            self._secrets[name] = self._operate("clients", "create", "--id", name, *options)["secret"]
         form = {"grant_type": "client_credentials", "client_id": name, "client_secret": self._secrets[name]}
         given = httpx.post(f"{self.server.url}/oauth/token", data=form, trust_env=False).raise_for_status().json()
         headers = {"authorization": f"Bearer {given['access_token']}"}

@@ -76,10 +76,11 @@ export function renderMessages(messages, renderExtra = () => null) {
   });
 }
 
-/** Return when an event was stored, if its writer gave it another time, and who changed it last. */
-function renderProvenance({ created, stored, updated, editor }) {
+/** Return who wrote an event, when it was stored if its writer gave it another time, and who changed it last. */
+function renderProvenance({ created, stored, writer, updated, editor }) {
   const isBackdated = Math.abs(new Date(created) - stored) >= MINUTE;
   return [
+    h("span", { title: writer }, "written by ", userText(formatActor(writer))),
     isBackdated && h("span", { title: formatTime(stored, "full") }, `stored ${formatMoment(stored)}`),
     updated && h("span", `updated ${formatMoment(updated)} by `, userText(formatActor(editor))),
   ];

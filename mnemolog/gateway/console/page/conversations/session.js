@@ -5,8 +5,10 @@ import { $, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
 import { fetchLogCursor, watchErasures } from "../frame/feed.js";
 import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
-import { explainAuditor, hasRight, isAuditorOnly, makeLink, route, showPastBanner } from "../frame/frame.js";
+import { explainAuditor, hasRight, isAuditorOnly, makeLink, mayChange, route, showPastBanner } from "../frame/frame.js";
 import { showSlider } from "../frame/time.js";
+import { isWithdrawal } from "../log/facts.js";
+import { eraseEvent } from "../memories/erase.js";
 import { renderMessages } from "./messages.js";
 
 const FACTS_PER_PAGE = 200;
@@ -35,18 +37,29 @@ export async function showSession(user, id) {
       fill($("main"), h("div.empty", { role: "status" }, h("h1", "Session"), h("p", reason)));
       return;
     }
-    const count = plural(events.filter(({ stored, deleted }) => stored <= time && !deleted).length, "event");
+    const count = plural(events.filter(({ stored, deleted, withdrawn }) => stored <= time && !deleted && !withdrawn).length, "event");
+    const withdrawnCount = events.filter(({ withdrawn }) => withdrawn).length;
     const erasures = findErasures(log.facts);
     const erasedCount = erasures.size;
     const owner = user || session.participants?.[0] || "";
     userLink.href = isAuditorOnly() ? makeLink(["log"], { q: owner, at: null }) : makeLink(["person", owner]);
     fill(userLink, userText(owner));
     fill(title, userText(session.named ? session.deduplication_key : session.description || "Session"));
-    fill(summary, log.next ? `the latest ${count}` : count, erasedCount > 0 && `, and ${erasedCount} erased or expired`);
+    fill(
+      summary,
+      log.next ? `the latest ${count}` : count,
+      withdrawnCount > 0 && `, ${withdrawnCount} withdrawn`,
+      erasedCount > 0 && `, and ${erasedCount} erased or expired`,
+    );
+    const participant = session.participants?.[0] ?? owner;
+    const renderErase = ({ number }) =>
+      mayChange() &&
+      !isAuditorOnly() &&
+      h("button.link.small.danger.erase", { onclick: () => eraseEvent(participant, id, number) }, "Erase…");
     fill(
       area,
       log.next && h("p.older", createMoreButton("Show earlier events", () => loadEarlier(id, log), drawLoaded)),
-      renderMessages(insertGaps(events.map(toMessage), erasures)),
+      renderMessages(insertGaps(events.map(toMessage), erasures), renderErase),
       !events.length && !log.next && h("p.empty", "This session has no events."),
     );
     showPastBanner();
@@ -140,9 +153,10 @@ function foldSession(entries, time) {
     const event = events.get(subject);
     if (what === "session-created") Object.assign(session, fields);
     else if (what === "event-appended")
-      events.set(subject, { ...fields, number: toSequenceId(subject), stored: at });
+      events.set(subject, { ...fields, number: toSequenceId(subject), stored: at, writer: entry.actor });
     else if (at > time) continue;
     else if (what === "session-updated") Object.assign(session, fields);
+    else if (isWithdrawal(entry) && event) event.withdrawn = fields.withdrawn;
     else if (what === "event-updated" && event) Object.assign(event, fields, { updated: at, editor: entry.actor });
     else if (what === "event-deleted" && event) event.deleted = entry;
   }

@@ -18,6 +18,7 @@ const RETRY_PAUSE = 700;
 /** After this many changes in a row, the user may go ahead. Otherwise a busy writer could prevent an erasure. */
 const MOST_CHANGES = 2;
 const CHANGED = "The data has changed since the preview, so nothing was applied. This is the new plan.";
+const STOPPED = "The data has changed since the preview, so the server has stopped. This is the new plan.";
 const KEEPS_CHANGING = " The data keeps changing, so your next confirmation goes ahead even if it changes again.";
 
 export const renderWarnings = (warnings = []) =>
@@ -31,7 +32,7 @@ export const renderWarnings = (warnings = []) =>
  * - `render(plan, controls)`. A choice calls `controls.replan` if the plan depends on it, or else `controls.update`;
  * - `label(plan)` and `isReady(plan)`, for the button;
  * - `identify(plan)`, optionally, which returns the part of a plan that must not change;
- * - `apply(plan, current)`, which also shows the result;
+ * - `apply(plan, current)`, which also shows the result. The two plans differ only if the user has chosen to go ahead;
  * - `recover(plan, current)`, optionally, for when the response to `apply` was lost. If the current plan, which is null
  *   if its subject is gone, shows that the action was carried out, it shows the result and returns true;
  * - `isTyped`, if the user confirms by typing, so that the first plan needs no pause.
@@ -65,7 +66,8 @@ export function confirmPlan(dialog, action, firstPlan = null) {
     area.disabled = false;
     const final = isFinal && h("p.quiet.small", "This cannot be undone.");
     keepPlace(area, () => fill(area, renderWarnings(plan.warnings), action.render(plan, { replan, update, confirm }), final));
-    fill(status, notice && h("p.note.then", { role: "alert" }, notice));
+    if (!notice) changeCount = 0;
+    fill(status, notice && h("p.note.then", { role: "alert" }, notice, changeCount === MOST_CHANGES && KEEPS_CHANGING));
     update();
     if (notice || !action.isTyped) await wait(ARMING_PAUSE, signal);
     isArmed = true;
@@ -107,7 +109,7 @@ export function confirmPlan(dialog, action, firstPlan = null) {
         if (current && !isSame(plan, current) && changeCount < MOST_CHANGES) {
           changeCount += 1;
           const notice = isSent ? "The response was lost, and this is what remains to be done." : CHANGED;
-          await show(current, signal, notice + (changeCount === MOST_CHANGES ? KEEPS_CHANGING : ""));
+          await show(current, signal, notice);
           return;
         }
         isSent = true;
@@ -115,7 +117,7 @@ export function confirmPlan(dialog, action, firstPlan = null) {
         return;
       } catch (error) {
         if (!isTransient(error)) {
-          if (error.reason === "version-mismatch") replan(CHANGED);
+          if (error.reason === "version-mismatch") replan(STOPPED);
           else showFailure(error);
           return;
         }

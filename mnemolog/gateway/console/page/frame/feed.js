@@ -90,8 +90,11 @@ function createRefresher(reload) {
         erasures.dispatchEvent(new Event("erasure"));
       } catch (error) {
         // Any other error is shown by loading the whole screen, which also removes the old data.
-        if (isTransient(error)) isWanted = true;
-        else hooks.show();
+        if (!isTransient(error)) {
+          hooks.show();
+          return;
+        }
+        isWanted = true;
       }
       pause = Math.max(PAUSE, performance.now() - start); // A long erasure must not keep the server busy with reloads.
     }

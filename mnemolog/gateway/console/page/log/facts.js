@@ -58,8 +58,12 @@ const marksUnread = (entry) => entry.changes?.some(({ field, after }) => field =
 /** Learning marks each message that it has read, which changes nothing of the message. */
 export const isReadMark = (entry) => entry.what === "message-read" && !marksUnread(entry);
 
+/** An undo withdraws or reinstates an event with an update, which is no edit. */
+export const isWithdrawal = ({ what, fields }) => what === "event-updated" && fields.withdrawn !== undefined;
+
 export function describeAction(entry) {
   if (marksUnread(entry)) return "to be learned again";
+  if (isWithdrawal(entry)) return entry.fields.withdrawn ? "withdrawn" : "reinstated";
   if (entry.meaning) return ACTIONS[entry.meaning.action] ?? entry.meaning.action;
   return VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
 }
@@ -83,14 +87,14 @@ function renderEvent({ type, body }) {
   return h("span", type && [h("span.chip", userText(type)), " "], body && userText(text));
 }
 
-function describeMeaning({ action, item, counts = {}, records }, set) {
+function describeMeaning({ action, item, counts = {}, records, receipt }, set) {
   const subject = ITEMS[item] ?? `A ${item}`;
   if (action === "held") return ["Legal hold", set.reason?.after && [": ", userText(set.reason.after)]];
   if (action === "released") return "A legal hold was released";
   if (action === "hidden") return "Deleted content, not yet erased";
   if (action === "deleted") return `${subject} was deleted, and will be erased`;
   if (item === "person") return `${subject} erased, with ${plural(records, "record")}`;
-  return `${describeCounts(counts) || subject} ${action}`;
+  return `${describeCounts(counts) || (receipt ? subject : `Part of ${subject.toLowerCase()}`)} ${action}`;
 }
 
 /** Return the text of an entry; for a change, the differences. */
@@ -100,6 +104,7 @@ export function renderFactText(entry) {
   const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
   if (entry.meaning) return h("span.quiet", describeMeaning(entry.meaning, set));
   if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
+  if (isWithdrawal(entry)) return h("span.quiet", "An event, by an undo");
   if (entry.what === "signed-out") return h("span.quiet", "A session in the console");
   if (entry.what.endsWith("-revoked")) return h("span.quiet", Object.entries(entry.fields).map(([name, id]) => [`${name}: `, userText(id)]));
   if (entry.what.startsWith("event-") && (entry.fields?.type || entry.fields?.body)) return renderEvent(entry.fields);
@@ -130,6 +135,16 @@ function linkToSession(entry, id) {
   return link;
 }
 
+function renderTools({ what, stream, time, actor, invokerID: user, agentID: agent }) {
+  const place = { at: Date.parse(time), id: what.startsWith("memory") ? stream.split("/").at(-1) : null };
+  const mayUndo = (agent || what === "event-appended") && actor && mayChange() && hasRight("program");
+  const tools = [
+    agent && h("a.button", { href: makeLink(["person", user, agent], place) }, "Memories at that time"),
+    mayUndo && h("button", { onclick: () => undoWriter({ user, agent }, actor, time) }, "Undo…"),
+  ];
+  return tools.some(Boolean) && h("div.tools", tools);
+}
+
 /** Show all details of an entry. */
 export function showFact(entry) {
   const at = Date.parse(entry.time),
@@ -148,31 +163,7 @@ export function showFact(entry) {
         ["Stream", h("button.link.mono", { onclick: () => copyText(entry.stream, "Name") }, entry.stream)],
         ["Command", h("button.link.mono", { onclick: () => copyText(entry.command, "Id") }, entry.command)],
       ]),
-      entry.agentID &&
-        !isAuditorOnly() &&
-        h(
-          "div.tools",
-          h(
-            "a.button",
-            {
-              href: makeLink(["person", entry.invokerID, entry.agentID], {
-                at,
-                id: entry.what.startsWith("memory") ? id : null,
-              }),
-            },
-            "Memories at that time",
-          ),
-          entry.actor &&
-            mayChange() &&
-            hasRight("program") &&
-            h(
-              "button",
-              {
-                onclick: () => undoWriter({ user: entry.invokerID, agent: entry.agentID }, entry.actor, entry.time),
-              },
-              "Undo…",
-            ),
-        ),
+      !isAuditorOnly() && renderTools(entry),
       entry.meaning?.receipt && offerReceipt(entry.meaning.receipt),
     ],
     `Entry by ${formatActor(entry.actor)}`,

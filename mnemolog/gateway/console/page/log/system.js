@@ -42,10 +42,11 @@ export async function showSystem() {
   }
   async function followAmounts() {
     for (;;) {
-      amounts = await loadAmounts().catch((error) => {
-        if (error.status === 401) hooks.show();
-        return [];
-      });
+      amounts = await loadAmounts().catch((error) => (error.status === 401 ? null : []));
+      if (!amounts) {
+        hooks.show();
+        return;
+      }
       draw();
       await wait(amounts.length ? OVERVIEW_PAUSE : HEALTH_PAUSE);
       await waitUntilVisible();

@@ -145,9 +145,9 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
   };
 }
 
-/** Ask about one memory or message. It takes along what goes with it; the rest of its plan is a choice. */
-function eraseOne({ id, user }, noun, choice) {
-  const dialog = openDialog(`Erase a ${noun}`);
+/** Ask about one memory, message or event. It takes along what goes with it; the rest of its plan is a choice. */
+function eraseOne({ id, user }, noun, choice, receipt = { id }) {
+  const dialog = openDialog(`Erase this ${noun}`);
   const choices = new Choices(() => false);
   const withCopies = h("input", { type: "checkbox" });
   const goesAnyway = (item) => item.goes_with.includes(id);
@@ -181,7 +181,7 @@ function eraseOne({ id, user }, noun, choice) {
       renderHold(plan.held),
     ];
   }
-  const erasure = eraseChosen(dialog, choices, () => hasRight("auditor") && offerReceipt({ id }));
+  const erasure = eraseChosen(dialog, choices, () => hasRight("auditor") && offerReceipt(receipt));
   confirmPlan(dialog, { ...erasure, title: `Erase this ${noun}?`, load, render, label: () => "Erase it" });
 }
 
@@ -191,6 +191,10 @@ export function eraseMemory({ memory }) {
 
 export function eraseMessage(message) {
   eraseOne(message, "message", "Also erase the answers that repeat it");
+}
+
+export function eraseEvent(user, session, event) {
+  eraseOne({ id: `${session}/${event}`, user }, "event", null, { id: session, event });
 }
 
 export function eraseConversation({ user, agent }, { name, title }) {

@@ -19,6 +19,8 @@ const ACTIONS = {
   update: ["Memories to change back", "Memories changed back"],
   withdraw: ["Messages to withdraw from searches and learning", "Messages withdrawn"],
   reinstate: ["Messages to reinstate", "Messages reinstated"],
+  "withdraw event": ["Events to withdraw from queries", "Events withdrawn"],
+  "reinstate event": ["Events to reinstate", "Events reinstated"],
 };
 const CONFLICTS = {
   changed: "changed since",
@@ -58,10 +60,8 @@ export function undoWriter({ user, agent, person, entries = [] }, writer = null,
     "select",
     actors.map((actor) => h("option", { value: actor }, formatActor(actor, person))),
   );
-  const scopes = [
-    [`${user}, agent ${agent}`, { user, agent }],
-    [`${user}, all agents`, { user }],
-  ];
+  const scopes = [[`${user}, all agents`, { user }]];
+  if (agent) scopes.unshift([`${user}, agent ${agent}`, { user, agent }]);
   if (hasRight("program") && hasRight("auditor")) scopes.push(["Everybody", {}]);
   const scope = h(
     "select",
@@ -178,7 +178,7 @@ function confirmUndo(dialog, selection, firstPlan = null) {
     label: ({ changes }) => `Apply ${plural(changes.length, "change")}`,
     isReady: ({ changes }) => changes.length > 0,
     identify: ({ digest }) => digest,
-    apply: async ({ digest }) =>
+    apply: async (_, { digest }) =>
       report(await request("undo", { method: "POST", body: { ...makeRequest(), expected: digest }, signal: null })),
     recover(plan, current) {
       const isDone = current?.changes.length === 0;
@@ -191,8 +191,9 @@ function confirmUndo(dialog, selection, firstPlan = null) {
 }
 
 function renderChanges(changes, isDone = false) {
-  return Object.entries(ACTIONS).map(([action, titles]) =>
-    renderItems(titles[Number(isDone)], changes.filter((change) => change.action === action)),
+  const nameList = ({ id, action }) => (id.includes("/") ? `${action} event` : action); // An event's id is SESSION/SEQUENCE.
+  return Object.entries(ACTIONS).map(([name, titles]) =>
+    renderItems(titles[Number(isDone)], changes.filter((change) => nameList(change) === name)),
   );
 }
 
