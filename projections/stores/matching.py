@@ -6,13 +6,13 @@ the final check.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Match, Row
-from mnemolog.domain.values.conditions import AnyOf, Condition, parse_time
-from mnemolog.domain.values.paths import is_position
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.projections.prefilter import list_required_texts
 
 _METADATA = "metadata"
 
@@ -52,23 +52,6 @@ def build_matches(condition: Condition | None) -> tuple[Match, ...]:
     if condition is None or not condition.tests:
         return ()
     return (
-        *(Match(_METADATA, part) for part in _list_required_texts(condition)),
+        *(Match(_METADATA, part) for part in list_required_texts(condition)),
         Match(_METADATA, "", condition=condition),
     )
-
-
-def _list_required_texts(condition: Condition) -> Iterator[str]:
-    """Yield substrings that must appear in the JSON of any metadata that meets a condition."""
-    for test in condition.tests:
-        # These tests can match without the key.
-        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:
-            continue
-
-        # For the key "a.b", search for `b":`. Without the opening quote, this matches both {"a":{"b":1}} and {"a.b":1}.
-        # A number may select an item instead of naming a key, and a bare operator may be the rest of the key.
-        last_step = test.key.rpartition(".")[2]
-        if not is_position(last_step):
-            yield canonical_json.text(last_step)[1:-1] + ('":' if test.spelling is None else "")
-        single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
-        if isinstance(single_value, str) and parse_time(single_value) is None:  # timestamps have many formats
-            yield canonical_json.text(single_value)

@@ -9,6 +9,7 @@ import pytest
 from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, EventOwner
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.queries import Filter
+from mnemolog.projections import prefilter
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.words.metadata import Metadata, abridge_metadata, names_any_key
 from mnemolog.service.where import parse_where
@@ -124,8 +125,11 @@ def stored(store):
     return pipeline, documents
 
 
+@pytest.mark.parametrize("has_prefilter", [True, False])
 @story
-async def test_lists_of_memories_and_events_agree_with_a_plain_evaluator(store, stored):
+async def test_lists_of_memories_and_events_agree_with_a_plain_evaluator(store, stored, has_prefilter, monkeypatch):
+    if not has_prefilter:
+        monkeypatch.setattr(prefilter, "_list_clues", lambda *_: [])
     pipeline, documents = stored
     services, rng = await open_services(store, pipeline), random.Random(2)
     queries, selective = services.ports.queries, 0

@@ -214,7 +214,9 @@ def test_guarantee_8_routes_without_ids_leak_nothing_to_other_callers(
         routes.remove(("POST", path))
     assert stranger.v1.get("/sessions?user=i").json()["items"] == []
     for query in ("", "user=i", "type=found", "agent=assistant", "user=i&session=g"):
-        assert stranger.v1.get(f"/events?{query}").json()["items"] == [], query
+        for path in ("/events", "/events/count"):
+            assert stranger.v1.get(f"{path}?{query}").json()["items"] == [], query
+    routes.remove(("GET", "/events/count"))
     assert stranger.v1.post("/events", {"user": "i", "session": "g", "type": "mine"}).json()["sequence"] == 0
     batch = {"user": "i", "session": "g", "events": [{"type": "mine"}]}
     assert stranger.v1.post("/events/batch", batch).json()["items"][0]["sequence"] == 1

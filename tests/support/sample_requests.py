@@ -79,6 +79,7 @@ ROUTES = {
     "actions_add": Row(403, 201, ANN | {"session": "chat", "type": "note"}),
     "actions_add_many": Row(403, 201, ANN | {"session": "chat", "events": [{"type": "note"}]}),
     "actions_page": Row(403, 200, query="user=ann&session=chat"),
+    "actions_count": Row(403, 200, query="user=ann&session=chat&by=type"),
     "actions_change": Row(403, 404, ANN | {"session": "chat", "type": "note"}),
     "actions_delete": Row(403, 404, query="user=ann&session=chat"),
     "actions_delete_session": Row(403, 404, query="user=ann"),

@@ -64,6 +64,7 @@ def _query_events(context: Context) -> Iterator[Step]:
     yield Request("GET /events", {**in_session, **_PAGE, **earlier}, label="earlier in a session")
     widest = {"$or": [{"body": {"$icontains": f"absent {number}"}} for number in range(MOST_CONDITIONS)]}
     yield Request("GET /events", {**_PAGE, "where": json.dumps(widest)}, label="where with the most comparisons")
+    yield Request("GET /events/count", {"by": "type,agent,user,writer,day"})
 
     total = 3 * count_events(context.scale)[0]
     yield read_all_events("of the tenant", total)

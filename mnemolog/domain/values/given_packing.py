@@ -29,7 +29,7 @@ def pack_given(value: bytes) -> bytes:
 
 def unpack_given(stored: bytes) -> bytes:
     """Reverse `pack_given`. A corrupt list is left packed, so that the result fails to parse as JSON."""
-    return _PACKED.sub(_unpack_list, stored) if _SENTINEL in stored else stored
+    return _PACKED.sub(_unpack_list, stored) if _SENTINEL[0] in stored else stored
 
 
 def pack_row(text: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import NamedTuple
@@ -95,6 +96,12 @@ def _read_events(story):
     return [story.me.session(session.name).events() for session in story.me.sessions()]
 
 
+def _list_and_count_events(story):
+    events = story.me.events()
+    assert story.me.count_events(by="type") == Counter(event.type for event in events)
+    return events
+
+
 def _query_events_by_type(story):
     """Read the index of the whole tenant, which other stories share."""
     return [event for event in story.memory.events(type="noted") if event.user == story.user]
@@ -140,7 +147,7 @@ READERS = {
     "thread": Reader(View.PROMPT, lambda story: adapters.run_langchain(story, "Hello!"), after=["paid in langchain"]),
     "messages": Reader(View.MESSAGES, _search_messages),
     "events": Reader(View.EVENTS, _read_events, after=_RECORDING),
-    "events by user": Reader(View.EVENTS, lambda story: story.me.events(), after=_RECORDING, agrees_with="events"),
+    "events by user": Reader(View.EVENTS, _list_and_count_events, after=_RECORDING, agrees_with="events"),
     "events by type": Reader(View.EVENTS, _query_events_by_type, after=_RECORDING, agrees_with="events"),
     "events by content": Reader(View.EVENTS, _query_events_by_content, after=_RECORDING, agrees_with="events"),
     "feed's copy": Reader(View.EVENTS, _follow_events, after=_RECORDING, agrees_with="events"),

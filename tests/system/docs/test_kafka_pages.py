@@ -186,7 +186,9 @@ def test_pipeline_examples_print_the_documented_output_on_kafka(site, terminal, 
 
 
 def test_documented_query_examples_work_in_python_and_curl(site, terminal):
-    *_, responses = map(terminal.run, Page("pipeline/query.md").take_all(move_to_kafka(site)))
+    page = Page("pipeline/query.md")
+    page.take("read_json")  # The tests do not install DuckDB.
+    *_, responses = map(terminal.run, page.take_all(move_to_kafka(site)))
     terminal.variables["memory"].close()
 
     bodies = json.loads(f"[{responses.replace('}{', '},{')}]")

@@ -53,6 +53,7 @@ def list_all_reads(ids, erasures):
         ("GET", "/events?user=cem&session=order", None),
         ("GET", "/events?user=cem&type=paid", None),
         ("GET", "/events?type=refunded", None),
+        ("GET", "/events/count?user=cem&by=type", None),
         # Replay Cem instead of Ann, because the slot of Ann's space contains every user's sessions.
         ("GET", "/audit/replay?user=cem", None),
     ]

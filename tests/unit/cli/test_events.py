@@ -7,6 +7,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from datetime import datetime
 
 import pytest
 
@@ -201,3 +202,23 @@ def test_a_program_can_search_while_a_listing_holds_the_folder(tmp_path, monkeyp
         assert not (tmp_path / "vectors").exists()
         reader.add("Ann likes tea.", user="ann")
         assert [hit.text for hit in reader.search("Ann likes tea.", user="ann", mode="meaning")] == ["Ann likes tea."]
+
+
+def test_events_are_counted_across_pages(shell):
+    assert shell("--count-by", "user,type", "--agent", "assistant").out == "cy\tlate\t1\nida\tcall\t12\n"
+    assert shell("--count-by", "type", "--user", "bo").out == "note\\u001b[2J\t1\n"
+    failed = ("--user", "ida", "--session", "run", "--where", '{"body.ok": false}', "--json")
+    lines = [json.loads(line) for line in shell("--count-by", "day", *failed).out.splitlines()]
+    days = [json.loads(line)["stored"] for line in shell(*failed).out.splitlines()]
+    assert lines == [{"day": datetime.fromisoformat(days[0]).astimezone().date().isoformat(), "count": 3}]
+    assert "no event was found" in shell("--count-by", "type", "--type", "absent").err
+
+
+@pytest.mark.parametrize("option", ["--limit=3", "--after=3", "--order=newest", "--follow"])
+def test_counting_refuses_the_options_for_lists(shell, option):
+    assert option.partition("=")[0] in shell("--count-by", "type", option, code=2).err
+
+
+@pytest.mark.parametrize("groups", ["body", ""])
+def test_counting_refuses_an_unknown_group(shell, groups):
+    assert "by: " in shell("--count-by", groups, code=1).err

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.unit
 LARGE = {"costly": 1, "light": 1, "padding": "x" * 100_000}
 SCANS = {
     "events.page": ("body.", {}),
+    "events.count": ("body.", {}),
     "memories.page": ("", {}),
     "memories.count": ("", {}),
     "memories.search": ("", {"query": "tea", "mode": "words"}),

@@ -30,7 +30,8 @@ ROWS = {
         datarobot_sessions_read datarobot_events_listing forgetting_preview_erasure forgetting_extractions
         chat_list_models mcp_speak conversations_estimate_learning
         tool:context tool:search_memories tool:search_messages tool:list_memories tool:memory_history""",
-    "Query events, sessions and an answer's sources": "actions_page actions_list_sessions conversations_given",
+    "Query events, sessions and an answer's sources": """
+        actions_page actions_count actions_list_sessions conversations_given""",
     "Add memories, messages and events": """
         memories_add memories_add_many conversations_add conversations_begin_turn conversations_finish_turn
         conversations_add_results conversations_look_up conversations_sync actions_add actions_add_many

@@ -1,0 +1,180 @@
+r"""Rule out most documents that cannot meet a condition by their JSON text, without parsing them.
+
+A *clue* is something that the text of every match must have. The condition itself decides about the documents that have
+all clues. The clues must allow for every rule in `domain/values/conditions.py`, and rely on the following:
+
+1. Stores keep compact JSON, which escapes only quotes, backslashes and control characters, one at a time.
+2. Equal strings have equal JSON, unless they are times.
+3. A number has many spellings, so it is read from the text after its key. Rounding keeps the order of numbers but can
+   make them equal, so the bounds are inclusive.
+4. The substring operators also decode the escapes in a string. Apart from `\u`, an escape only stands for a quote, a
+   slash, a backslash or a control character. So the text between those is stored as it is, unless `\u` occurs.
+5. Case folding neither changes nor produces those characters, so it can be applied to the JSON.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.conditions import SUBSTRINGS, AnyOf, Comparison, Condition, parse_time
+from mnemolog.domain.values.paths import Scalar, is_position
+
+Prefilter = Callable[[bytes], bool]
+"""Returns False for a stored row that cannot match."""
+_MOST_VALUES = 16
+"""Parsing a row is faster than searching it for more values than this."""
+_ESCAPABLE = re.compile(r'["/\\\x00-\x1f]')  # everything that has a short escape in RFC 8259, such as \" or \n
+_NUMBER_OR_LIST = rb"(?=(-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\[))"  # the "-1.5e+20" or the "[" after a key
+
+
+@dataclass(frozen=True, slots=True)
+class _Text:
+    """A substring of the JSON, or of the case-folded JSON."""
+
+    text: str
+    is_folded: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Number:
+    """A number within inclusive bounds, or any list, right after the text of a key."""
+
+    key: str
+    low: float
+    high: float
+
+
+@dataclass(frozen=True, slots=True)
+class _Either:
+    """All the clues of at least one option."""
+
+    options: tuple[tuple[_Clue, ...], ...]
+
+
+_Clue = _Text | _Number | _Either
+_UNICODE_ESCAPE = _Text(r"\\u")
+r"""How JSON stores a string that contains `\u`."""
+
+
+def list_required_texts(condition: Condition) -> list[str]:
+    """Return substrings of the JSON of all metadata that meets a condition, for a store to search for."""
+    return [clue.text for clue in _list_clues(condition, None) if isinstance(clue, _Text) and not clue.is_folded]
+
+
+def build_prefilter(condition: Condition | None, fields: Collection[str]) -> Prefilter | None:
+    """Return a prefilter for stored rows, or None if it could not reject any.
+
+    `fields` are the document's fields whose values are stored in the row. Their names need not be.
+    """
+    clues = _list_clues(condition, fields) if condition else []
+    return _compile_all(clues) if clues else None
+
+
+def _list_clues(condition: Condition, fields: Collection[str] | None) -> list[_Clue]:
+    clues: list[_Clue] = []
+    for test in condition.tests:
+        if isinstance(test, AnyOf):
+            clues += _join_options([_list_clues(option, fields) for option in test.options])
+        elif fields is None or test.key.partition(".")[0] in fields:
+            clues += _list_comparison_clues(test, has_stored_key=fields is None or "." in test.key)
+    return list(dict.fromkeys(clues))
+
+
+def _list_comparison_clues(test: Comparison, *, has_stored_key: bool) -> list[_Clue]:
+    """Return a comparison's clues, the most selective first."""
+    if test.how == "$nin" or None in test.values:  # These can match without the key.
+        return []
+
+    name = _encode_last_step(test.key) if has_stored_key else None
+    by_value = _list_value_clues(name, test.how, test.values)
+    if test.spelling is None:
+        return by_value + ([] if name is None else [_Text(f'{name}":')])
+
+    # An operator without its dollar sign may be the rest of the key.
+    as_key = _list_value_clues(_encode_last_step(test.spelling), "$in", test.values)
+    return _join_options([by_value, as_key]) + ([_Text(name)] if name else [])
+
+
+def _encode_last_step(path: str) -> str | None:
+    """Return the last step of a path as JSON without quotes, or None if it may select an item of a list.
+
+    Without the opening quote, the `b":` of the path "a.b" is found in both {"a":{"b":1}} and {"a.b":1}.
+    """
+    step = path.rpartition(".")[2]
+    return None if is_position(step) else canonical_json.quote(step)[1:-1]
+
+
+def _list_value_clues(name: str | None, how: str, values: Sequence[Scalar]) -> list[_Clue]:
+    if fold := SUBSTRINGS.get(how):
+        plain = max(_ESCAPABLE.split(fold(str(values[0]))), key=len)
+        return _join_options([[_Text(plain, how == "$icontains")], [_UNICODE_ESCAPE]]) if plain else []
+
+    numbers = [float(Decimal(value)) for value in values if isinstance(value, int | float) and type(value) is not bool]
+    if numbers and len(numbers) == len(values):
+        low = -math.inf if how in {"$lt", "$lte"} else min(numbers)
+        high = math.inf if how in {"$gt", "$gte"} else max(numbers)
+        return [] if name is None else [_Number(f'{name}":', low, high)]
+
+    if how != "$in" or numbers or len(values) > _MOST_VALUES or any(parse_time(value) is not None for value in values):
+        return []
+    return _join_options([[_Text(canonical_json.text(value))] for value in values])
+
+
+def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
+    """Return the clues of a document that has all the clues of at least one option."""
+    if not options:
+        return []
+    shared = [clue for clue in options[0] if all(clue in option for option in options)]
+    rest = tuple(tuple(clue for clue in option if clue not in shared) for option in options)
+    return [_Either(rest), *shared] if all(rest) else shared
+
+
+def _compile_all(clues: Iterable[_Clue]) -> Prefilter:
+    """Return a test for all clues. Like the other tests, it avoids generators, which would double the cost of a row."""
+    first, *others = map(_compile, clues)
+
+    def has_all(stored: bytes) -> bool:
+        return first(stored) and all(test(stored) for test in others)
+
+    return has_all if others else first
+
+
+def _compile(clue: _Clue) -> Prefilter:
+    match clue:
+        case _Text(text, is_folded=True):
+            return lambda stored: text in stored.decode(errors="replace").casefold()
+        case _Text(text):
+            encoded = text.encode(errors="surrogatepass")
+            return lambda stored: stored.find(encoded) >= 0
+        case _Number():
+            return _compile_number(clue)
+        case _Either(options):
+            return _compile_any(list(map(_compile_all, options)))
+
+
+def _compile_any(tests: Sequence[Prefilter]) -> Prefilter:
+    def has_any(stored: bytes) -> bool:
+        for test in tests:  # noqa: SIM110 -- see `_compile_all`
+            if test(stored):
+                return True
+        return False
+
+    return has_any
+
+
+def _compile_number(clue: _Number) -> Prefilter:
+    find_values = re.compile(re.escape(clue.key.encode(errors="surrogatepass")) + _NUMBER_OR_LIST).findall
+    low, high = clue.low, clue.high
+
+    def has_number(stored: bytes) -> bool:
+        for value in find_values(stored):  # noqa: SIM110 -- see `_compile_all`
+            if value == b"[" or low <= float(value) <= high:
+                return True
+        return False
+
+    return has_number

@@ -1,0 +1,207 @@
+"""Counting events: groups, days, partial sums and rights."""
+
+import asyncio
+import random
+import time
+from collections import Counter
+from datetime import UTC, date, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from mnemolog import AsyncMemory, Memory
+from mnemolog.client import Invalid, NotAllowed
+from mnemolog.client.event_counts import EventTally
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.ports import Ports
+from mnemolog.service.spaces import event_pages
+
+pytestmark = pytest.mark.unit
+
+USERS, AGENTS, TYPES, WRITERS = ("ann", "bo", "cy"), ("shop", "bank"), ("paid", "sent", "a,b"), ("v1", "v2")
+GROUPS = ("type", "agent", "user", "writer", "day")
+CONDITIONS = (None, None, {"body.n": 1}, {"body.n": {"$ne": 1}}, {"session": "a"})
+
+
+def count_plainly(events, by):
+    def get(event, name):
+        return event.stored.astimezone().date() if name == "day" else getattr(event, name)
+
+    return Counter(tuple(get(event, name) for name in by) for event in events)
+
+
+@pytest.fixture
+def set_zone(monkeypatch):
+    def set_local_zone(name):
+        monkeypatch.setenv("TZ", name)
+        time.tzset()
+
+    yield set_local_zone
+    monkeypatch.undo()
+    time.tzset()
+
+
+class Story:
+    """Random writes through two programs."""
+
+    def __init__(self, programs, seed):
+        self.programs, self.memory, self.rng = programs, programs[0], random.Random(seed)
+        self.undos = []
+
+    def append(self):
+        choose = self.rng.choice
+        events = [{"type": choose(TYPES), "body": {"n": choose([1, 2])}} for _ in range(choose([2, 6]))]
+        choose(self.programs).session(choose("ab"), user=choose(USERS), agent=choose(AGENTS)).add_many(events)
+
+    def pick(self):
+        event = self.rng.choice(self.memory.events())
+        return event, self.memory.session(event.session, user=event.user)
+
+    def update(self):
+        event, session = self.pick()
+        session.update(event.sequence, type=self.rng.choice(TYPES))
+
+    def erase_event(self):
+        event, session = self.pick()
+        session.delete_event(event.sequence)
+
+    def erase_session(self):
+        self.pick()[1].delete()
+
+    def forget(self):
+        self.memory.forget(user=self.pick()[0].user)
+
+    def withdraw(self):
+        event, _ = self.pick()
+        self.undos.append(self.memory.undo(writer=event.writer, user=event.user).apply().id)
+
+    def reinstate(self):
+        self.memory.undo(of=self.undos.pop()).apply()
+
+    def choose_filters(self):
+        choose = self.rng.choice
+        times = [event.stored for event in self.memory.events()]
+        options = {"user": USERS, "agent": AGENTS, "type": TYPES, "writer": WRITERS, "since": times, "until": times}
+        filters = {name: choose(options[name]) for name in self.rng.sample(list(options)[:-1], choose([0, 1, 2]))}
+        if "since" not in filters and choose([True, False]):
+            filters["until"] = choose(times)
+        return filters | {"where": choose(CONDITIONS)}
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_counts_equal_a_plain_count_during_appends_withdrawals_and_erasures(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 7)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path, actor="v1") as memory, Memory(tmp_path, actor="v2") as other:
+        story = Story([memory, other], seed)
+        steps = [story.update, story.erase_event, story.withdraw, story.reinstate, story.erase_session]
+        totals = []
+        for step in [*steps, story.withdraw, story.forget]:
+            for act in (story.append, story.append, story.append, step):
+                act()
+                totals.append(memory.count_events().total())
+                assert totals[-1] == len(memory.events())
+                if totals[-1]:
+                    filters, by = story.choose_filters(), story.rng.sample(GROUPS, story.rng.randrange(4))
+                    assert memory.count_events(by=by, **filters) == count_plainly(memory.events(**filters), by), filters
+        changes = [after - before for before, after in zip(totals[2::4], totals[3::4], strict=True)]
+        assert [(change > 0) - (change < 0) for change in changes] == [0, -1, -1, 1, -1, -1, -1]
+
+
+def test_an_event_that_stays_is_counted_once_while_others_change_between_requests(memory, user, monkeypatch):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 4)
+    session = memory.session("run", user=user)
+    passing = session.add_many([{"type": "passing"}, {"type": "lasting"}] * 12)[::2]
+    random.Random(1).shuffle(passing)
+    tally = EventTally("type", {"user": user})
+    pages = [memory.send(tally.request(None))]
+    while pages[-1].next:
+        session.delete_event(passing.pop().sequence)
+        session.add("new")
+        pages.append(memory.send(tally.request(pages[-1].next)))
+    assert len(pages) > 4
+    assert tally.add_up(group for page in pages for group in page)["lasting"] == 12
+
+
+def test_keys_are_values_for_one_group_and_tuples_for_a_list(folder, memory, user, order):
+    order.add_many([{"type": "sent"}, {"type": "paid"}, {"type": "sent", "agent": "depot"}])
+
+    async def count():
+        async with AsyncMemory(folder, model="hashing") as other:
+            return await other.count_events(by=["agent", "type"], user=user)
+
+    assert list(memory.count_events(by="type", user=user).items()) == [("paid", 1), ("sent", 2)]
+    assert asyncio.run(count()) == {("depot", "sent"): 1, ("shop", "paid"): 1, ("shop", "sent"): 1}
+    assert memory.count_events(user=user).total() == 3
+    assert memory.count_events(by="type", user=user, type="lost") == {}
+
+
+@pytest.mark.parametrize("by", ["body", ["type", "type"], "type,day", [""], 3, {"type"}], ids=str)
+def test_an_unknown_group_is_refused(memory, by):
+    with pytest.raises(Invalid, match=r"^by: "):
+        memory.count_events(by=by)
+
+
+def test_a_day_is_local_unless_a_time_zone_is_given(memory, user, order, set_zone):
+    stored = order.add("paid", created="2020-01-01").stored
+    zones = ("Pacific/Kiritimati", "Pacific/Pago_Pago")  # They are 25 hours apart, so their dates always differ.
+    for local, other in (zones, zones[::-1]):
+        set_zone(local)
+        for name, options in ((local, {}), (other, {"timezone": other})):
+            day = stored.astimezone(ZoneInfo(name)).date()
+            for filters in ({}, {"since": day, "until": day}, {"where": {"stored": day}}):
+                assert memory.count_events(by="day", user=user, **filters, **options) == {day: 1}
+            assert memory.count_events(user=user, where={"stored": day + timedelta(days=1)}, **options) == {}
+    with pytest.raises(Invalid, match="unknown time zone"):
+        memory.count_events(timezone="Mars")
+
+
+def test_local_days_may_begin_within_an_hour(set_zone):
+    set_zone("Asia/Kathmandu")
+    sums = [{"quarter_hour": f"2026-03-01T18:{minute}:00.000000Z", "count": 1} for minute in ("00", "15", "30")]
+    assert EventTally("day", {}).add_up(sums) == {date(2026, 3, 1): 1, date(2026, 3, 2): 2}
+
+
+def test_a_request_returns_partial_sums_with_days_in_utc(call, monkeypatch):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 2)
+    added = call("events.add_many", user="ann", session="run", events=[{"type": "paid"}] * 3)["items"]
+    call("events.add", user="ann", session="other", type="paid")
+    days = [datetime.fromisoformat(event["stored"]).astimezone(UTC).date().isoformat() for event in added]
+
+    query = {"user": "ann", "session": "run", "by": "type,day"}
+    first = call("events.count", **query)
+    assert first["items"] == [{"type": "paid", "day": days[0], "count": 2}]
+    second = call("events.count", **query, after=first["next"])
+    assert second == {"items": [{"type": "paid", "day": days[2], "count": 1}], "next": None}
+    assert call("events.count", user="ann", session="missing") == {"items": [], "next": None}
+
+
+def test_guarantee_8_a_count_reveals_nothing_that_its_caller_could_not_list(call, context, monkeypatch):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 1)
+    for session in "abc":
+        call("events.add", user="bob", session=session, type="paid", agent="shop")
+    call("events.add", user="ann", session="a", type="sent")
+
+    assert call("events.count", context("ann"), by="user") == {"items": [{"user": "ann", "count": 1}], "next": None}
+    for filters in ({"type": "paid"}, {"agent": "shop"}, {"where": {"user": "bob"}}):
+        assert call("events.count", context("ann"), **filters) == {"items": [], "next": None}
+    for caller, filters in ((context("ann"), {"user": "bob"}), (context(right="admin"), {})):
+        with pytest.raises(ServiceError):
+            call("events.count", caller, **filters)
+
+
+def test_a_view_of_one_user_counts_only_their_events(memory, user, order):
+    order.add("paid")
+    memory.session("run", user=f"other-{user}").add("paid")
+    assert memory.for_user(user).count_events(by="user") == {user: 1}
+    with pytest.raises(NotAllowed):
+        memory.for_user(user).count_events(user=f"other-{user}")
+
+
+def test_a_count_is_recorded_as_a_read(call, context, monkeypatch):
+    call("events.add_many", user="ann", session="run", events=[{"type": "paid"}, {"type": "sent"}])
+    reads = []
+    monkeypatch.setattr(Ports, "record_usage", lambda _, __, *read, invoker, **___: reads.append((*read, invoker)))
+    call("events.count", user="ann", by="type")
+    call("events.count", context(right="auditor"))
+    assert reads == [("count", 2, "ann"), ("audit", 2, None)]
