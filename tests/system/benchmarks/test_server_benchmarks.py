@@ -57,6 +57,16 @@ def test_the_kafka_events_benchmark_prints_the_takeover_time():
     assert float(rows["10"]["Seconds without writes"]) > 0
 
 
+def test_the_events_benchmark_has_a_row_for_each_way():
+    from bench.events.ways import PEER_FOLDER, PEER_PACKAGES
+
+    require_peers(PEER_PACKAGES, PEER_FOLDER)
+    options = ("--events", 300, "--partitions", 2, "--rounds", 1, "--only", "where|count|changes|runs|bytes")
+    rows = read_table(run_benchmark("bench.events.__main__", *options))
+    assert all(f"300, {way}: count by type" in rows for way in ("python", "http", "shell", "kafka"))
+    assert float(rows["300, python: where, trace id"]["Times as fast as eventsourcing"]) > 0
+
+
 def test_the_kafka_failures_benchmark_loses_no_acknowledged_write():
     constants = {"_CALM_WRITES": 2, "_OUTAGE_SECONDS": 1, "_FAILING_BROKERS": 1, "_KAFKA_DEFAULTS": {}}
     output = run_benchmark(

@@ -1,0 +1,1 @@
+"""Measure how fast events are found, counted, followed and appended."""
