@@ -16,6 +16,7 @@ pytestmark = pytest.mark.unit
 TOKYO = {"timezone": "Asia/Tokyo"}
 TIME_NAMES = re.compile(r"(answers_)?(since|until)|as_of|created|expires|expected|before")
 CURSORS = {("audit.changes", "before"), ("audit.erasures", "before")}
+DIGESTS = {("undo.preview", "expected"), ("undo.apply", "expected")}
 
 
 def list_times(schema, path=()):
@@ -36,7 +37,7 @@ TIMES = sorted(
         for name in ROUTES
         if "timezone" not in find_signature(name).request.model_fields  # These use cases apply it themselves.
         for path in list_times(describe_request(find_signature(name).request))
-        if (name, path[0]) not in CURSORS
+        if (name, path[0]) not in CURSORS | DIGESTS
     },
     key=str,
 )
