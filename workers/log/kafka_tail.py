@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, AsyncIterator
 
-from aiokafka import ConsumerRecord, TopicPartition
+from aiokafka import AIOKafkaConsumer, ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_offsets import fetch_ends
 
+_Offsets = dict[TopicPartition, int]
 
-async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[list[ConsumerRecord]]:
-    """Yield the `last` newest records, oldest first, then new ones as they come. Raises Unavailable."""
+
+async def tail_topic(cluster: Cluster, topic: str, last: int | None) -> AsyncGenerator[list[ConsumerRecord] | None]:
+    """Yield the stored records, then None, and then new ones as they come. Raises Unavailable.
+
+    The `last` newest records come in one list, oldest first. Without `last`, all come in pages of one partition each.
+    """
     consumer = cluster.consumer()
     try:
         await consumer.start()
@@ -22,21 +27,12 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         ends = await fetch_ends(consumer, partitions)
         begins = await consumer.beginning_offsets(partitions)
 
-        stored: list[ConsumerRecord] = []
-        reach = 2 * last  # every second offset may be a transaction's marker
-        while True:
-            for tp, end in ends.items():
-                consumer.seek(tp, max(begins[tp], end - reach))
-            stored = []
-            while [tp for tp, end in ends.items() if await consumer.position(tp) < end]:
-                for records in (await consumer.getmany(timeout_ms=100)).values():
-                    stored += records
-
-            if len(stored) >= last or all(end - reach <= begins[tp] for tp, end in ends.items()):
-                break
-            # Too many offsets were markers or aborted records, so retry from further back.
-            reach *= 2
-        yield sorted(stored, key=lambda record: record.timestamp)[-last:]
+        if last is None:
+            async for records in _read_ranges(consumer, begins, ends):
+                yield records
+        else:
+            yield await _read_newest(consumer, begins, ends, last)
+        yield None
 
         while True:
             for records in (await consumer.getmany(timeout_ms=500)).values():
@@ -49,3 +45,24 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         raise Unavailable(message) from error
     finally:
         await close_quietly(consumer.stop)
+
+
+async def _read_newest(consumer: AIOKafkaConsumer, begins: _Offsets, ends: _Offsets, last: int) -> list[ConsumerRecord]:
+    reach = 2 * last  # every second offset may be a transaction's marker
+    while True:
+        starts = {tp: max(begins[tp], end - reach) for tp, end in ends.items()}
+        stored = [record async for records in _read_ranges(consumer, starts, ends) for record in records]
+        if len(stored) >= last or starts == begins:
+            return sorted(stored, key=lambda record: record.timestamp)[-last:]
+        # Too many offsets were markers or aborted records, so retry from further back.
+        reach *= 2
+
+
+async def _read_ranges(
+    consumer: AIOKafkaConsumer, starts: _Offsets, ends: _Offsets
+) -> AsyncIterator[list[ConsumerRecord]]:
+    for tp, start in starts.items():
+        consumer.seek(tp, start)
+    while [tp for tp, end in ends.items() if await consumer.position(tp) < end]:
+        for records in (await consumer.getmany(timeout_ms=100)).values():
+            yield records

@@ -14,8 +14,10 @@ from mnemolog.domain.aggregates.named_session import SPACE_KEY
 from mnemolog.domain.aggregates.person import (
     THINGS,
     Backlog,
+    ClosePerson,
     ErasePerson,
     Extent,
+    PersonNote,
     PersonTarget,
     Things,
 )
@@ -75,6 +77,13 @@ class ErasureRecorder:
         if isinstance(result, Rejected):
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
+
+    async def mark_tenant_erasure(self, ctx: Context, extent: Extent) -> None:
+        """Record and close a tenant's erasure that no retry will look up. The record withholds earlier event ids."""
+        erasure_id, _ = await self.begin(ctx, NOBODY, extent, None)
+        closing = ClosePerson(target=PersonNote(id=erasure_id), parts=(Things(),))
+        envelope = self._bus.make_envelope(ctx, self._bus.make_id(ctx), closing)
+        await self._bus.send_envelopes(ctx.lift_restriction(), [envelope])
 
     async def record_tenant_backlog(self, ctx: Context, command_ends: CommandEnds) -> bool:
         """Schedule the erasure of a tenant's records in the inbox. Return whether any may still arrive."""

@@ -108,7 +108,7 @@ def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monk
     assert all(event.pop("time") for event in events)
     assert events == [json.loads(make_event(number)) for number in range(10, 250)]
     assert "240 events printed; left out: 10 no longer in Kafka\n" in summary
-    assert "can bring back users who have been erased" in summary
+    assert "can bring back data that was deleted" in summary
     assert [event["id"] for event in print_events(capsys, "--limit", "2")[0]] == ["248", "249"]
 
 
@@ -155,7 +155,6 @@ def test_dead_letter_export_is_filtered_by_sender_and_event_type(cluster, tmp_pa
     [
         ("--events --tenant acme", "needs --tenant and --source"),
         ("--events --source agent/shop", "needs --tenant and --source"),
-        ("--tenant acme", "add --events"),
         ("--events --tenant acme --source operator/publish", "must not begin with"),
         ("--events --tenant bank --source agent/shop", "must sign"),
         ("--events --tenant bank/branch --source agent/shop", "must sign"),

@@ -156,7 +156,7 @@ def test_guarantee_7_erasing_a_tenant_keeps_held_data_and_reports_the_hold(offic
     assert [text for text in ("knows ann", "diary", "zoe", "tea") if text in office.read_log()] == ["tea"]
     before = office.count_commands()
     assert office.call("erasures.erase", kind="tenant").reason == "hold"
-    assert office.count_commands() == before
+    assert office.count_commands() == before + 2  # The request is recorded and closed, and nothing else is tried.
     office.call("people.release", user="bob")
     assert office.call("erasures.erase", kind="tenant").done
     assert "bob" not in office.read_log()

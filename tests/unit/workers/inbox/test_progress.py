@@ -120,7 +120,7 @@ async def test_a_dead_letter_gets_a_sender_only_from_its_own_record(cluster, rea
     before_recreation, foreign = Letter(f"{INBOX}@0@6", 7_999), Letter("another program's", 9_000)
 
     result = await senders.find_senders(cluster, [*found, *expired_or_missing, before_recreation, foreign])
-    assert {letter: sender.source for letter, sender in result.items()} == found
+    assert {letter: trace.sender.source for letter, trace in result.items()} == found
     assert [call.args[0] for call in reader.read.await_args_list] == [1, 6, 7]
     reader.close.assert_awaited_once()
     assert not caplog.text

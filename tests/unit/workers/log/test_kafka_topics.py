@@ -211,8 +211,19 @@ async def test_a_tail_yields_the_newest_records_in_order_and_then_follows(consum
     consumer.times = {(0, 10): 1, (1, 15): 2, (0, 29): 3, (1, 28): 4, (0, 32): 5}
     async with aclosing(tail_topic(CLUSTER, OUTCOMES, last)) as pages:
         assert [record.timestamp for record in await anext(pages)] == times
+        assert await anext(pages) is None
         assert [record.timestamp for record in await anext(pages)] == [5]
     consumer.stop.assert_awaited_once()
+
+
+@story
+async def test_a_tail_without_a_limit_yields_all_stored_records(consumer):
+    consumer.times = {(0, 10): 1, (1, 15): 2, (0, 29): 3, (1, 28): 4}
+    times = []
+    async with aclosing(tail_topic(CLUSTER, OUTCOMES, None)) as pages:
+        while (page := await anext(pages)) is not None:
+            times += [record.timestamp for record in page]
+    assert sorted(times) == [1, 2, 3, 4]
 
 
 @story

@@ -1,0 +1,76 @@
+"""Find the erasures of users in the command log, to withhold the traces of their earlier records.
+
+No fact keeps an erased user's name. The command that requested the erasure does, and the log retains that command for
+longer than any record before it. All such commands of a tenant are in one partition.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+
+from mnemolog.domain.events.tracing import PersonErasure, Trace, read_erasure, withhold_erased
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.ids import partition_of, slot_of
+
+_PAGE_RECORDS = 2_000
+
+
+class ErasureScan:
+    """Reads the commands that follow the oldest trace. It reads each command once, and raises Unavailable."""
+
+    def __init__(self, log: Log, partitions: int) -> None:
+        self._log = log
+        self._partitions = partitions
+        self._scanned: dict[int, range] = {}
+        """The offsets that have been read, by partition."""
+        self._since: dict[int, int] = {}
+        self._erasures: list[PersonErasure] = []
+
+    async def find(self, traces: Collection[Trace]) -> Sequence[PersonErasure]:
+        """Return a list that includes every erasure that may concern these traces."""
+        times: dict[int, list[int]] = defaultdict(list)
+        for trace in traces:
+            for partition in self._list_partitions(trace.sender.tenant):
+                times[partition].append(trace.time)
+        for partition, arrivals in times.items():
+            await self._scan(partition, min(arrivals))
+        return self._erasures
+
+    async def withhold(self, traces: Collection[Trace]) -> list[Trace]:
+        """Return the traces in the same order, without anything that may be about an erased user."""
+        erasures = await self.find(traces)
+        return [withhold_erased(trace, erasures) for trace in traces]
+
+    def _list_partitions(self, tenant: str | None) -> Sequence[int]:
+        if tenant is None or not tenant.isprintable():  # A rejected record can claim a name that cannot be hashed.
+            return range(self._partitions)
+        return [partition_of(slot_of(tenant), self._partitions)]
+
+    async def _scan(self, partition: int, since: int) -> None:
+        """Extend the offsets that have been read, back to a time (µs) and up to the end."""
+        first, end = await self._log.bounds(partition)
+        scanned = self._scanned.get(partition, range(end, end))
+        start = scanned.start
+        if partition not in self._since or since < self._since[partition]:
+            start = await self._find_offset(partition, first, start, since)
+            self._since[partition] = since
+
+        await self._read(partition, start, scanned.start)
+        await self._read(partition, scanned.stop, end)
+        self._scanned[partition] = range(start, end)
+
+    async def _find_offset(self, partition: int, low: int, high: int, time: int) -> int:
+        """Return an offset that is at most a page before the first command from `time` on."""
+        while high - low > _PAGE_RECORDS:
+            middle = (low + high) // 2
+            if any(record.time < time for record in await self._log.commands(partition, middle, 1)):
+                low = middle
+            else:
+                high = middle
+        return min(low, high)
+
+    async def _read(self, partition: int, start: int, end: int) -> None:
+        while start < end and (records := await self._log.commands(partition, start, min(end - start, _PAGE_RECORDS))):
+            self._erasures += filter(None, map(read_erasure, records))
+            start = records[-1].offset + 1

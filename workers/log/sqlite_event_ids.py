@@ -1,0 +1,77 @@
+"""Keep the ids of rejected events in the embedded log, so that an operator can tell which write was rejected.
+
+An id can be personal data, and no erasure reaches a command's headers. The log therefore stores commands without the
+id. Only if a command is rejected does its id go into this table, until the outcome expires or the user is erased.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+
+from mnemolog.domain.aggregates.person import PersonErasing
+from mnemolog.domain.codec import EVENT_ID, decode_fact, decode_outcome, is_rejection
+from mnemolog.domain.events.tracing import PersonErasure, Sender, find_user
+from mnemolog.domain.numbering import hash_user
+from mnemolog.domain.values.records import CommandRecord, Transaction
+from mnemolog.workers.log import sqlite_scrub
+
+SCHEMA = """
+CREATE TABLE IF NOT EXISTS rejected_events (command INTEGER PRIMARY KEY, tenant TEXT, user_sha256 TEXT, source TEXT,
+    id TEXT, time INTEGER);
+"""
+"""`command` is the command's offset. `user_sha256` is null if the command does not name its user."""
+
+
+def write(database: sqlite3.Connection, transaction: Transaction, named: Mapping[int, CommandRecord], now: int) -> None:
+    """Store the ids of a transaction's rejected commands, and apply its erasures. `named` has commands by offset."""
+    for outcome in map(decode_outcome, filter(is_rejection, transaction.outcomes if named else ())):
+        if outcome.source and (record := named.get(outcome.source.offset)):
+            tenant, user = record.headers.get("tenant", ""), find_user(record)
+            origin = (tenant, user and hash_user(tenant, user), record.headers.get("actor"), record.headers[EVENT_ID])
+            database.execute(
+                "INSERT OR REPLACE INTO rejected_events VALUES (?, ?, ?, ?, ?, ?)", (record.offset, *origin, now)
+            )
+
+    for fact_record in transaction.facts:
+        if fact_record.headers.get("ce_type") == PersonErasing.TYPE:
+            fact = decode_fact(fact_record, linked=False)
+            if isinstance(fact.payload, PersonErasing):
+                _erase(database, fact.tenant, fact.payload.user if fact.payload.what == "erasure" else None)
+
+
+def _erase(database: sqlite3.Connection, tenant: str, user: str | None) -> None:
+    """Delete the ids that may be about a user, or all ids of the tenant."""
+    erasure, hashes = PersonErasure(tenant, 0, user), {None, user and hash_user(tenant, user)}
+    rows = database.execute("SELECT command, user_sha256, source, id FROM rejected_events WHERE tenant = ?", (tenant,))
+    erased = [
+        (offset,)
+        for offset, hashed, source, event_id in rows.fetchall()
+        if user is None or hashed in hashes or erasure.is_named_in(Sender(source, id=event_id))
+    ]
+    if erased:
+        database.executemany("DELETE FROM rejected_events WHERE command = ?", erased)
+        database.execute(sqlite_scrub.ERASED)
+
+
+def expire(database: sqlite3.Connection, first: int, last: int) -> None:
+    """Delete the ids that were not stored between two times (µs)."""
+    if database.execute("DELETE FROM rejected_events WHERE time NOT BETWEEN ? AND ?", (first, last)).rowcount:
+        database.execute(sqlite_scrub.ERASED)
+
+
+def clear(database: sqlite3.Connection) -> None:
+    """Delete all ids. A backup must have none, because a restore does not learn which users were erased."""
+    expire(database, 1, 0)
+
+
+def read(database: sqlite3.Connection, offsets: Iterable[int]) -> dict[int, str]:
+    """Return the ids that are kept for the commands at these offsets."""
+    sql = "SELECT command, id FROM rejected_events WHERE command = ?"
+    return dict(row for offset in offsets for row in database.execute(sql, (offset,)))
+
+
+def has_user(database: sqlite3.Connection, tenant: str, user: str) -> bool:
+    """Return whether the id of any rejected event of a user is kept."""
+    sql = "SELECT 1 FROM rejected_events WHERE user_sha256 = ?"
+    return database.execute(sql, (hash_user(tenant, user),)).fetchone() is not None
