@@ -87,7 +87,14 @@ EXAMPLES = {
     "a hold keeps a withdrawn event": "a=recorded; b=hold; c=withdraw event@a; d=erase word@a; e=reinstate event@a",
     "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
     "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
+    "a late event is retried, moved and expired": "a=recorded late; b=retry@a; c=move; d=one type expires",
+    # Reused names
+    "a session's numbers continue": "a=recorded in batch; b=reuse session name@a; c=retry@a",
+    "so do those of a moved session": "a=recorded; b=move; c=back up; d=reuse session name@a; e=restore backup",
+    "so do a key's versions": "a=written with used key; b=retire and restore@a; c=move; d=delete memory@a",
+    "a replacement keeps its metadata": "a=replaced by key; b=retry@a; c=move; d=rebuild",
     # Holds
+    "one release ends two holds": "a=logged; b=hold; c=hold again; d=forget user; e=release; f=forget user",
     "a published turn is learned and undone like any other": "a=published; b=learn; c=undo chat@a",
     "a hold puts off an erasure": "a=logged; b=hold; c=forget user; d=release; e=forget user",
     "a hold keeps a retired rule": "a=shared; b=ask about@a; c=hold; d=retire@a; e=month passes",

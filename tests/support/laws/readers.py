@@ -125,7 +125,7 @@ def _read_evidence(story):
     return [str(thing.fact) for thing in story.things if thing.is_shared and thing.fact in words]
 
 
-_RECORDING = ("recorded", "recorded in batch", "recorded as model", "recorded by two sources")
+_RECORDING = ("recorded", "recorded in batch", "recorded as model", "recorded by two sources", "recorded late")
 READERS = {
     "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!", statements=False)),
     "list": Reader(View.LIST, lambda story: story.me.list()),

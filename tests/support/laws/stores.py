@@ -77,10 +77,11 @@ class FolderStore(Store):
     def where(self) -> tuple[str, ...]:
         return "--data", str(self._folder)
 
-    def operate(self, *arguments) -> None:
+    def operate(self, *arguments) -> str:
         with redirect_stdout(io.StringIO()) as output, redirect_stderr(output):
             code = main([*map(str, arguments), *self.where])
         assert code == 0, output.getvalue()
+        return output.getvalue()
 
     def pass_days(self, days: int) -> None:
         self._close()

@@ -18,6 +18,7 @@ from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import qdrants
+from tests.support.laws.learner import serve_learner
 from tests.support.publishing import inbox_event
 from tests.support.system.balancer import start_balancer
 from tests.support.system.reading import LAST_RELEASE, unpack_release
@@ -273,3 +274,44 @@ def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(kafka, redis, tmp_pa
         report = json.loads(stack.run("audit", "verify", "--json", "--jobs", "2"))
         assert report["differences"] == 0
         assert report["rows"] > 0
+
+
+def test_learning_catches_up_after_a_rolling_upgrade_and_learns_nothing_twice(kafka, redis, tmp_path):
+    old = unpack_release(LAST_RELEASE, tmp_path / "release")
+    cluster = Cluster(kafka.servers, 1, f"t{uuid.uuid4().hex[:8]}.")
+    said = []
+
+    def say(gateway, topic):
+        said.append(f"The user's {topic} is Zorvalo.")
+        with Memory(f"http://127.0.0.1:{gateway.port}") as memory:
+            memory.conversation("chat", user="ann").begin_turn(f"My {topic} is Zorvalo.").finish("Noted.")
+
+    def wait_learned(gateway):
+        with Memory(f"http://127.0.0.1:{gateway.port}") as memory:
+            until(lambda: memory.count(user="ann") >= len(said), timeout=240)
+            assert sorted(entry.text for entry in memory.list(user="ann")) == sorted(said)
+            assert not memory.count(user="ann", retired=True)
+
+    with serve_learner() as url, Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
+        stack.settings |= {"extract_url": url, "extract_model": "small", "learn_after": 1}
+        before = start_release(stack, old)
+        before["extraction"] = stack.start("worker", "extraction", source=old)
+        say(before["gateway"], "cat")
+        wait_learned(before["gateway"])
+
+        before["retention"].stop()
+        stack.start("worker", "projector").wait_ready()
+        gateway = stack.start("serve", "--no-auth").wait_ready()
+        before["gateway"].stop()
+        say(gateway, "boat")
+        wait_learned(gateway)
+
+        replace_worker(stack, "vectors", before)
+        for role in ("projector", "extraction"):
+            before[role].stop()
+        say(gateway, "street")
+        replace_worker(stack, "sequencer", before)
+        say(gateway, "doctor")
+        stack.start("worker", "extraction")
+        wait_learned(gateway)
+        assert json.loads(stack.run("audit", "verify", "--json", "--jobs", "1"))["differences"] == 0

@@ -41,6 +41,15 @@ def delete_session(story, thing):
     _expect_erased(story, thing)
 
 
+def reuse_session_name(story, thing):
+    """Delete a session and add to its name again. The numbers continue, so a reader misses no event."""
+    session, _ = _need_event(story, thing)
+    (last,) = session.events(last=1)
+    session.delete()
+    _expect_erased(story, thing)
+    assert session.add("reopened", expected=0).sequence > last.sequence
+
+
 def _need_event(story, thing):
     need(thing.role == "event")
     session = story.me.session(thing.topic)

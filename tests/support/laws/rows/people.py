@@ -11,6 +11,14 @@ def hold(story):
     story.expect.is_held = True
 
 
+def hold_again(story):
+    """Place a second hold, which must be recorded with its own reason. One release ends both."""
+    need(story.expect.is_held)
+    reason = f"case {story.label}"
+    story.store.operate("people", "hold", story.user, "--tenant", "local", "--reason", reason)
+    assert reason in story.store.operate("people", "show", story.user, "--tenant", "local")
+
+
 def release(story):
     need(story.expect.is_held)
     story.store.operate("people", "release", story.user, "--tenant", "local")

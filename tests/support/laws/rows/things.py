@@ -9,13 +9,13 @@ from langchain_core.tools import StructuredTool
 from pydantic import create_model
 
 from mnemolog import SessionEvent, TurnEvent
-from mnemolog.client import NotFound, Waiting
+from mnemolog.client import Conflict, NotFound, Waiting
 from mnemolog.client.importer import import_items, read_exports
 from mnemolog.client.publishing import _ClientConnection
 from mnemolog.domain.events import cloud_event
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
-from tests.support.laws.story import call_tool
+from tests.support.laws.story import call_tool, need
 
 _SAID = View.CONTEXT | View.MESSAGES | View.STORE
 _REMEMBERED = View.CONTEXT | View.LIST | View.HITS
@@ -124,6 +124,30 @@ def _teach(story, thing, text, **options):
 
 
 # ---- written memories ------------------------------------------------------------------------------------------------
+
+
+def replaced_by_key(story):
+    """Replace a keyed memory's text, which must keep the metadata of its first version."""
+    thing = story.add_thing("memory")
+    place = story.name_owner(thing) | {"key": thing.topic}
+    story.memory.add("Not known yet.", metadata={"tag": str(thing.tag)}, **place)
+    story.create(thing, lambda: story.memory.add(thing.text, idempotency_key=f"{story.user} {thing.label}", **place))
+    story.expect.has(thing.fact, _REMEMBERED | View.STORE)
+    story.expect.has(thing.tag, View.LIST | View.STORE)
+
+
+def written_with_used_key(story):
+    """Reuse the key of an erased memory. The versions continue, so a stale `expected` cannot match."""
+    need(not story.expect.is_held)
+    thing = story.add_thing("memory")
+    place = story.name_owner(thing) | {"key": thing.topic}
+    erased = story.memory.add("Not known yet.", **place)
+    story.memory.delete(erased.id)
+
+    assert story.memory.add(thing.text, expected=0, **place).version > erased.version
+    with suppress(Conflict):
+        story.memory.add("A stale write.", expected=erased.version, **place)
+    story.expect.has(thing.fact, _REMEMBERED | View.STORE)
 
 
 def written(story):
@@ -291,11 +315,30 @@ def recorded_by_two_sources(story):
         attributes = {"specversion": "1.0", "type": "events.add.v1", "id": f"{story.user} {thing.label}"}
         target = story.name_owner(thing) | {"session": thing.topic}
         events = [attributes | {"source": source, "data": target | content} for source, content in contents.items()]
-        # A publisher cannot set the source, so use its connection directly.
-        connection = _ClientConnection(story.memory._transport)
-        connection.post(json.dumps(events).encode(), cloud_event.BATCH, wait=60, user=True)
+        _post_events(story, events)
 
     _create_event(story, thing, request)
+
+
+def recorded_late(story):
+    """Post a CloudEvent long after its `time`, which must date the event."""
+    thing = story.add_thing("event")
+    time = datetime(2024, 5, 16, 9, 30, tzinfo=UTC)
+
+    def request():
+        attributes = {"specversion": "1.0", "type": "events.add.v1", "id": f"{story.user} {thing.label}"}
+        data = story.name_owner(thing) | {"session": thing.topic, "type": "noted", "body": {"text": thing.text}}
+        _post_events(story, [attributes | {"source": "agent/offline", "time": time.isoformat(), "data": data}])
+
+    _create_event(story, thing, request)
+    (event,) = story.me.session(thing.topic).events()
+    assert event.created == time < event.stored
+
+
+def _post_events(story, events):
+    """Post CloudEvents through the client's connection, because a publisher cannot set their source or time."""
+    connection = _ClientConnection(story.memory._transport)
+    connection.post(json.dumps(events).encode(), cloud_event.BATCH, wait=60, user=True)
 
 
 def _record(story, append):
