@@ -55,6 +55,28 @@ def test_an_event_outlives_message_days_by_its_current_type_as_the_preview_says(
     assert run("audit", "verify", "--jobs", "1").code == 0
 
 
+def test_a_withdrawn_event_follows_its_types_rule_unless_a_hold_protects_it(run, data, memory):
+    """Ann's payment is the only event of its session, which therefore looks empty while it is withdrawn."""
+    with Memory(data, model="hashing", actor="agent/faulty") as faulty:
+        add_events(faulty, "order", "ann", "draft")
+        faulty.session("order", user="ann").update(0, type="payment.approved")
+        add_events(faulty, "trace", "ann", "debug", "said")
+        add_events(faulty, "trace", "bob", "debug")
+    undone = memory.undo(writer="agent/faulty").apply()
+    assert list_events(memory) == []
+    run("people", "hold", "bob")
+
+    rules = PAYMENTS | {"debug": 0}
+    preview = memory.preview_retention(event_days=rules)
+    assert (preview.event_types, preview.held, preview.unused_rules) == ({"debug": 1}, 1, ())
+    memory.set_retention(event_days=rules)
+    assert "1 event deleted" in run("retention", "sweep").out
+
+    memory.undo(of=undone.id).apply()
+    assert list_events(memory) == [("ann", "order", 0), ("ann", "trace", 1), ("bob", "trace", 0)]
+    assert run("audit", "verify", "--jobs", "1").code == 0
+
+
 def test_a_rule_alone_erases_a_session_with_its_users_name(run, data, memory):
     add_events(memory, "Quince", "Zebulon", "debug")
     memory.conversation("chat", user="ann").add("user", "Hello")
