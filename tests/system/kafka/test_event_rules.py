@@ -37,14 +37,15 @@ def start_core(stack, **options):
     return [stack.start("worker", role, **options) for role in ("sequencer", "projector")]
 
 
-def start_sweeping_worker(stack, source):
-    """Start a retention worker whose nightly sweep is due within a minute."""
-    data = stack.folder / "sweeping"
-    data.mkdir()
-    night = datetime.now(UTC) + timedelta(minutes=1)
-    (data / "last-sweep").write_text((night - timedelta(hours=1)).isoformat())
+def start_retention(stack, source):
+    """Start a worker whose last night follows all events so far. Return it, and the file of its last sweep."""
+    night = (datetime.now(UTC) + timedelta(minutes=1)).replace(second=0, microsecond=0)
+    until(lambda: datetime.now(UTC) > night, timeout=120, pause=1)
     schedule = {"retention_at": f"{night:%H:%M}", "retention_zone": "UTC"}
-    return stack.start("worker", "retention", source=source, data=data, **schedule)
+    worker = stack.start("worker", "retention", source=source, data=stack.folder / "retention", **schedule)
+    last_sweep = stack.folder / "retention" / "last-sweep"
+    until(last_sweep.exists, timeout=240, pause=1, explain=worker.log.read_text)
+    return worker, last_sweep
 
 
 def list_events(memory):
@@ -118,16 +119,17 @@ def test_no_worker_erases_a_kept_event_during_an_upgrade(kafka, redis, tmp_path)
         assert (memory.retention().message_days, memory.retention().event_days) == (0, {})
 
         until(lambda: count_swept(stack, "--dry-run", source=old) == [2, 0], timeout=240)
+        worker, last_sweep = start_retention(stack, old)
         old_projector.stop()
         stack.start("worker", "sequencer").wait_ready()
         old_sequencer.stop(may_meet_new_facts=True)
         memory.set_retention(event_days={"paid": 2555})
 
         # The old views have stopped before the rule, so the old worker proposes both events.
-        worker = start_sweeping_worker(stack, old)
+        last_sweep.write_text("2020-01-01T00:00:00Z")
         until(
             lambda: "too old to apply rules by event type" in stack.run("topics", "dead-letters"),
-            timeout=300,
+            timeout=180,
             pause=3,
             explain=worker.log.read_text,
         )
