@@ -290,6 +290,8 @@ def test_a_withdrawn_event_is_exported_and_stays_withdrawn_when_imported(memory,
     assert (memory.events(user=moved), list_marks(memory, moved)) == ([], [True, True])
     memory.undo(of=memory.export(user=moved)["sessions"][0]["events"][0]["undo"]).apply()
     assert (len(memory.events(user=moved)), memory.events(user=user)) == (2, [])
+    (problem,) = memory.import_person(export, user=moved).problems
+    assert problem.endswith("kept 2 events unchanged, withdrawn either only here or only in the export: 0 to 1")
 
 
 @pytest.mark.parametrize("way", ["plan", "event", "session", "user"])
