@@ -38,7 +38,7 @@ from bench.rounds import read_cpu_seconds
 FILL = "fill"
 Tasks = dict[str, Callable[[], Any]]
 """Each task returns events, or counts."""
-_IDLE_SHARE = 0.1
+_IDLE_SHARE = 0.04
 
 
 def _open_mnemolog(exits: ExitStack, workload: Workload, place: str, token: str | None = None) -> Tasks:
