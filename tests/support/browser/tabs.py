@@ -19,8 +19,9 @@ def tab(browser, house):
 
 def visit(tab, place):
     """Open a screen, and wait until it has finished loading."""
-    tab.eval(f"document.querySelector('main').replaceChildren(), history.pushState(null, '', '#/{place}')")
-    tab.eval("dispatchEvent(new Event('hashchange'))")  # also if the address is the same
+    # This is one step, so that the last screen cannot be drawn in between. It also works if the address is the same.
+    clear = "document.querySelector('main').replaceChildren()"
+    tab.eval(f"{clear}, history.pushState(null, '', '#/{place}'), dispatchEvent(new Event('hashchange'))")
     tab.until("document.querySelector('h1') && !document.querySelector('progress')")
 
 
