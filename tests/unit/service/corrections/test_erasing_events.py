@@ -104,6 +104,14 @@ def test_doubtful_matches_stay_unless_they_are_included(me):
     assert (plan.apply(include=plan.possible).events, me.events()) == (1, [])
 
 
+def test_a_plan_finds_the_events_that_a_query_with_the_same_condition_finds(me):
+    session = me.session("run")
+    leaked, _ = (session.add("call", {"args": {"pin": pin}}) for pin in (4821, 1))
+    assert me.events(where={"body.args.pin": 4821}) == [leaked]
+    for key in ("body.args.pin", "args.pin"):
+        assert list_ids(me.plan_erasure(where={key: 4821}).items) == identify(leaked)
+
+
 def test_a_plan_spares_what_was_left_out_or_added_later_or_reuses_the_name(me):
     first, second = me.session("first"), me.session("second")
     kept = first.add("tried", {"password": "hunter2"})
