@@ -57,6 +57,11 @@ def test_json_lines_follow_the_filters_across_pages(shell):
     assert list_sequences("--until", "2020-01-01") == []
 
 
+def test_a_pipe_gets_the_exact_time_of_storage(shell):
+    stored = json.loads(shell("--user", "bo", "--json").out)["stored"]
+    assert datetime.fromisoformat(shell("--user", "bo").out.split("\t")[0]) == datetime.fromisoformat(stored)
+
+
 def test_a_pipe_gets_one_whole_line_for_each_event(shell):
     (line,) = shell("--user", "bo").out.splitlines()
     *cells, body, writer, created = line.split("\t")
