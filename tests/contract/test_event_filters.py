@@ -10,7 +10,7 @@ from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 from mnemolog.workers.log.sqlite import connect
 from tests.support import sample_commands as commands
 from tests.support.event_queries import open_services, read_all

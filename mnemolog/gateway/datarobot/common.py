@@ -16,9 +16,9 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.events.sessions import SESSION, SessionRef
+from mnemolog.service.events.use_cases import SPACE
 from mnemolog.service.ownership import normalize_id
-from mnemolog.service.spaces.sessions import SESSION, SessionRef
-from mnemolog.service.spaces.use_cases import SPACE
 
 PAGE = 100
 VERSION = {"major": 2, "minor": 49, "versionString": "2.49.0", "releasedVersion": "2.49.0"}

@@ -23,7 +23,7 @@ from mnemolog.gateway.datarobot.common import PAGE, Paging, parse_paging, render
 from mnemolog.gateway.parsing import Shape, take, take_each
 from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.service.errors import invalid, not_found_error
-from mnemolog.service.spaces.sessions import EVENT
+from mnemolog.service.events.sessions import EVENT
 
 _FIELDS = {"body": "body", "type": "type", "emitter": "emitter"}
 NEW_EVENT = Shape(commands.NewEvent, _FIELDS)

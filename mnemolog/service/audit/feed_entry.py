@@ -6,7 +6,7 @@ from pydantic import ConfigDict, Field, with_config
 from typing_extensions import TypedDict  # Before Python 3.12, pydantic rejects the TypedDict in `typing`.
 
 from mnemolog.domain.values.schema import Json
-from mnemolog.service.spaces.models import SessionEvent
+from mnemolog.service.events.models import SessionEvent
 
 _OPEN = ConfigDict(extra="allow")
 

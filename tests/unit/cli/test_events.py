@@ -15,7 +15,7 @@ from mnemolog import Memory
 from mnemolog.cli import connection, events
 from mnemolog.cli.main import main
 from mnemolog.folder.sharing import holder
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit

@@ -19,7 +19,7 @@ from mnemolog.process import clock
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.corrections import undo_events, undo_leftovers
 from mnemolog.service.corrections.undo_events import EventUndo
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 from tests.support.audit.follower import EventCopy
 from tests.support.files import find_files
 from tests.support.over_http import expect, open_app, open_session

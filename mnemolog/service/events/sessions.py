@@ -20,9 +20,9 @@ from mnemolog.domain.values.schema import dump_given, nonempty
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.context import Context
 from mnemolog.service.errors import not_found_error
+from mnemolog.service.events.event_pages import read_counted_page
+from mnemolog.service.events.use_cases import SPACE, locate_space, read_space
 from mnemolog.service.models import parse_request
-from mnemolog.service.spaces.event_pages import read_counted_page
-from mnemolog.service.spaces.use_cases import SPACE, locate_space, read_space
 from mnemolog.service.use_case import UseCases, use_case
 
 SESSION = "session"

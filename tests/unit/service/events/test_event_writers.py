@@ -4,7 +4,7 @@ import pytest
 
 from mnemolog import Memory, SessionEvent
 from mnemolog.client import Invalid
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 
 pytestmark = pytest.mark.unit
 

@@ -8,7 +8,7 @@ from mnemolog.client.requests import make_request
 from mnemolog.client.sessions import read_events
 from mnemolog.projections import event_search
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 from tests.support.files import read_files
 
 pytestmark = pytest.mark.unit

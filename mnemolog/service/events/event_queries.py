@@ -18,10 +18,8 @@ from mnemolog.projections.owner_paging import in_slices
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.context import Context
 from mnemolog.service.errors import ServiceError, invalid_argument
-from mnemolog.service.models import parse_request
-from mnemolog.service.paging import ROWS_AT_ONCE, parse_cursor
-from mnemolog.service.spaces.event_pages import Search, measure_row, too_large_error, visit_matches
-from mnemolog.service.spaces.models import (
+from mnemolog.service.events.event_pages import Search, measure_row, too_large_error, visit_matches
+from mnemolog.service.events.models import (
     AfterSequence,
     EventFilters,
     EventQuery,
@@ -30,6 +28,8 @@ from mnemolog.service.spaces.models import (
     SessionSummary,
     describe_event,
 )
+from mnemolog.service.models import parse_request
+from mnemolog.service.paging import ROWS_AT_ONCE, parse_cursor
 from mnemolog.service.streamed import Chunks
 
 _CHUNK_BYTES = 1 << 20

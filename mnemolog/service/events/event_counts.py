@@ -15,12 +15,12 @@ from pydantic import Field, field_validator, model_validator
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.projections.event_search import FoundEvent
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.service.events.event_pages import visit_matches
+from mnemolog.service.events.event_queries import EventSelection, open_search
+from mnemolog.service.events.models import EventFilters, get_agent
 from mnemolog.service.models import ResultModel
 from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall_times import Timezone
-from mnemolog.service.spaces.event_pages import visit_matches
-from mnemolog.service.spaces.event_queries import EventSelection, open_search
-from mnemolog.service.spaces.models import EventFilters, get_agent
 from mnemolog.service.timezone_argument import apply_timezone
 from mnemolog.timezones import parse_timezone
 

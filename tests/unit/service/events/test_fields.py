@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog import Memory, SessionEvent
 from mnemolog.domain.aggregates.named_session import AgentEvent
-from mnemolog.service.spaces.models import NewSessionEvent
+from mnemolog.service.events.models import NewSessionEvent
 
 pytestmark = pytest.mark.unit
 OF_SESSION = {"session": "order-7", "agent": "shop"}

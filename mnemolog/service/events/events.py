@@ -25,16 +25,15 @@ from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.projections.person_records import EventRef, PersonRecords
 from mnemolog.service.context import Context
 from mnemolog.service.errors import ServiceError, invalid_argument, rejection_error
-from mnemolog.service.models import parse_request
-from mnemolog.service.spaces.event_counts import EventCountQuery, EventCounts, count_matches
-from mnemolog.service.spaces.event_queries import (
+from mnemolog.service.events.event_counts import EventCountQuery, EventCounts, count_matches
+from mnemolog.service.events.event_queries import (
     EncodedEvents,
     EventSelection,
     list_events,
     list_sessions,
     parse_sequence,
 )
-from mnemolog.service.spaces.models import (
+from mnemolog.service.events.models import (
     ONE_TYPE_ONLY,
     AppendedEvents,
     AtEnd,
@@ -53,7 +52,8 @@ from mnemolog.service.spaces.models import (
     SessionQuery,
     SessionSummary,
 )
-from mnemolog.service.spaces.sessions import SESSION, SessionRef, Sessions
+from mnemolog.service.events.sessions import SESSION, SessionRef, Sessions
+from mnemolog.service.models import parse_request
 from mnemolog.service.streamed import Streamed
 from mnemolog.service.use_case import UseCases, use_case
 from mnemolog.service.where import parse_where

@@ -14,7 +14,7 @@ from mnemolog.client import Conflict, Invalid, NotAllowed, NotFound, TooLarge
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
 from mnemolog.service import paging
-from mnemolog.service.spaces import event_pages
+from mnemolog.service.events import event_pages
 from tests.support.files import read_files
 
 pytestmark = pytest.mark.unit

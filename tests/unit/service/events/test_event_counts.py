@@ -13,8 +13,8 @@ from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotAllowed
 from mnemolog.client.event_counts import EventTally
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.events import event_pages
 from mnemolog.service.ports import Ports
-from mnemolog.service.spaces import event_pages
 
 pytestmark = pytest.mark.unit
 

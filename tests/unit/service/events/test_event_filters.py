@@ -12,8 +12,8 @@ from mnemolog.projections import row_scan
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.service import paging
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.events import event_pages
 from mnemolog.service.ports import Ports
-from mnemolog.service.spaces import event_pages
 
 pytestmark = pytest.mark.unit
 
