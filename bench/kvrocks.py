@@ -36,7 +36,7 @@ from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.plan import name_release
 from mnemolog.projections.redis_store.versions import FIRST
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.files import find_files
 from tests.support.killing.processes import Deployment, Node

@@ -25,7 +25,7 @@ from mnemolog import Memory
 from mnemolog.client import MnemologError
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.settings.nightly import LastRunFile
-from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import scrub as sqlite_scrub
 
 _MESSAGE_SENTENCES = 2_000
 _QUIET_SECONDS = 5.0

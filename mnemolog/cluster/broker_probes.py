@@ -11,8 +11,8 @@ from aiokafka.client import CoordinationType
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES
 from mnemolog.workers.hosting.assignment import Probe
 from mnemolog.workers.inbox.offsets import GROUP
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_probe import BrokerProbe, Coordinator, Needs
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.probe import BrokerProbe, Coordinator, Needs
 
 
 def list_needs(kafka: Cluster, role: str) -> Needs:

@@ -16,7 +16,7 @@ from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.vectors.memory_changes import changes
 from mnemolog.server.retention.unpurged import VECTORS, NotPurged
 from mnemolog.settings.settings import Settings
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 
 _log = logging.getLogger(__name__)
 _REMOVALS = frozenset(kind.TYPE for kind in (MemoryDeleted, MemoryErased, MessageErased))

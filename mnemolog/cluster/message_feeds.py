@@ -16,7 +16,7 @@ from mnemolog.projections.vectors.message_feed import BATCH_MESSAGES, BatchEmbed
 from mnemolog.projections.vectors.message_indexer import MessageIndexer
 from mnemolog.providers.embedding_model import LazyIndex
 from mnemolog.settings.settings import Settings
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 
 _RETRY_SECONDS = 0.5
 

@@ -11,7 +11,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.service.events import event_pages
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 from tests.support import sample_commands as commands
 from tests.support.event_queries import open_services, read_all
 from tests.support.pipeline import Pipeline

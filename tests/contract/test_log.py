@@ -29,9 +29,9 @@ from mnemolog.domain.values.records import (
     Transaction,
     is_full_page,
 )
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.sqlite import SqliteLog
-from mnemolog.workers.log.sqlite_checkpoint import open_on
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.sqlite.checkpoint import open_on
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support.brokers import Kafka
 from tests.support.doubles.log import MemoryLog
 
@@ -588,7 +588,7 @@ async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, mon
         database.set_trace_callback(asked.append)
         return database
 
-    monkeypatch.setattr("mnemolog.workers.log.sqlite.sqlite3.connect", connected)
+    monkeypatch.setattr("mnemolog.workers.log.sqlite.log.sqlite3.connect", connected)
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.facts(0, 0, 9)
     await log.commands(0, 0, 9)

@@ -13,7 +13,7 @@ from mnemolog.projections import prefilter
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.words.metadata import Metadata, abridge_metadata, names_any_key
 from mnemolog.service.where import parse_where
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 from tests.support import sample_commands as commands
 from tests.support.event_queries import open_services, read_all
 from tests.support.pipeline import Pipeline

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.workers.log.sqlite import SqliteLog, connect
-from mnemolog.workers.log.sqlite_scrub import ERASED, SCHEMA, needs_rewrite, rewrite
+from mnemolog.workers.log.sqlite.log import SqliteLog, connect
+from mnemolog.workers.log.sqlite.scrub import ERASED, SCHEMA, needs_rewrite, rewrite
 
 pytestmark = pytest.mark.contract
 ROWS = 3_000

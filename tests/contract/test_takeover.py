@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog.domain.values.errors import MissedFacts
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.workers.log import kafka as kafka_log
+from mnemolog.workers.log.kafka import log as kafka_log
 from mnemolog.workers.sequencer.batch_limit import BATCH
 from tests.support.sample_commands import add_memory
 from tests.support.system.sequencers import Sequencers, envelope, story

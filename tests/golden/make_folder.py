@@ -14,7 +14,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from mnemolog.domain.codec import encode_command
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support import sample_commands
 from tests.support.audit import scenes
 from tests.support.system.sequencers import envelope

@@ -16,9 +16,9 @@ from aiokafka.errors import KafkaError
 
 from deploy.stack.kafka import _REPLICATION_SETTINGS, Broker, CannotStart, Node, _make_cluster_id, free_port
 from mnemolog.cluster.topic_settings import declare_topics
-from mnemolog.workers.log import kafka_cluster
-from mnemolog.workers.log.kafka_client import Client, get_client, list_brokers
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.internals.client import Client, get_client, list_brokers
 from tests.support.containers import skip_or_fail
 from tests.support.network import NetworkPath
 from tests.support.waiting import until_async

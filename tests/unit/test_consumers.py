@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.consumers import EventWithdrawn, Malformed, MessageAdded, SessionCreated, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.workers.log.kafka_records import group_by_topic
+from mnemolog.workers.log.kafka.records import group_by_topic
 from tests.support import sample_commands
 from tests.support.partition import Partition
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from mnemolog import files
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 
 pytestmark = pytest.mark.unit
 F_FULLFSYNC = 51

@@ -22,8 +22,8 @@ from aiokafka.structs import OffsetAndMetadata
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
-from mnemolog.workers.log.kafka_expiry import fetch_ranges
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.expiry import fetch_ranges
 
 _log = logging.getLogger(__name__)
 GROUP = "inbox"

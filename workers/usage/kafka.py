@@ -24,8 +24,8 @@ from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decod
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
-from mnemolog.workers.log.kafka_cluster import ELECTION_SECONDS, Cluster, close_quietly, limit_wait
-from mnemolog.workers.log.kafka_offsets import fetch_ends
+from mnemolog.workers.log.kafka.cluster import ELECTION_SECONDS, Cluster, close_quietly, limit_wait
+from mnemolog.workers.log.kafka.offsets import fetch_ends
 
 _log = logging.getLogger(__name__)
 _SENTINEL = b"mark"

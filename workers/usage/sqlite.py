@@ -3,7 +3,7 @@
 1. Writes are not flushed to disk: if the process is killed, its last seconds may be lost. No decision depends on them.
 2. Transactions are short, so that the sequencer, which writes to the same file, hardly ever waits for them.
 3. Deleted rows are overwritten (`secure_delete`). Other copies are removed when the file is scrubbed
-   (`workers/log/sqlite_scrub.py`).
+   (`workers/log/sqlite/scrub.py`).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage
-from mnemolog.workers.log.sqlite import connect, connect_frozen, corruption_error, translate_errors
-from mnemolog.workers.log.sqlite_scrub import ERASED
-from mnemolog.workers.log.sqlite_scrub import SCHEMA as _SLACK
+from mnemolog.workers.log.sqlite.log import connect, connect_frozen, corruption_error, translate_errors
+from mnemolog.workers.log.sqlite.scrub import ERASED
+from mnemolog.workers.log.sqlite.scrub import SCHEMA as _SLACK
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS usage (key TEXT PRIMARY KEY, tenant TEXT, first INTEGER, agent TEXT, invoker TEXT,

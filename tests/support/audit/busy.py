@@ -13,7 +13,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.workers.log.sqlite import SqliteLog, connect
+from mnemolog.workers.log.sqlite.log import SqliteLog, connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON

@@ -28,7 +28,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.workers.log.sqlite import SqliteLog, connect
+from mnemolog.workers.log.sqlite.log import SqliteLog, connect
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot

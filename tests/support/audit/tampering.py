@@ -10,7 +10,7 @@ from typing import Any
 
 from mnemolog.domain.integrity import canonical_json, hash_chain
 from mnemolog.domain.values.fact import SEALED
-from mnemolog.workers.log.sqlite_packing import unpack_headers
+from mnemolog.workers.log.sqlite.packing import unpack_headers
 
 Change = Callable[[sqlite3.Connection, random.Random], str]
 _FACTS = 'SELECT "offset", key, stream, headers, value FROM facts WHERE stream IS NOT NULL ORDER BY "offset"'

@@ -2,7 +2,7 @@
 
 from aiokafka.protocol.offset import OffsetResetStrategy
 
-from mnemolog.workers.log import kafka_offsets
+from mnemolog.workers.log.kafka import offsets as kafka_offsets
 
 
 def trust_fake_consumers(monkeypatch):

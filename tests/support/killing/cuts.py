@@ -21,7 +21,7 @@ from mnemolog.domain.aggregates.person import ErasePerson, PersonTarget, Things
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.killing.load import GATEWAY_TENANT
 from tests.support.killing.pausing import Chat
 from tests.support.killing.processes import TIMEOUT

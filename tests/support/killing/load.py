@@ -26,8 +26,8 @@ from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support import sample_commands
 from tests.support.path_names import repeat_name
 from tests.support.publishing import inbox_event

@@ -19,9 +19,9 @@ from mnemolog.producers import Publisher
 from mnemolog.projections.redis_store.client import TIMEOUT_SECONDS
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_expiry import delete_old
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.expiry import delete_old
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.killing.cuts import CUTS
 from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.pausing import Chat, pause_server

@@ -16,7 +16,7 @@ import httpx
 
 from deploy.stack.kafka import free_port
 from mnemolog.process.server_process import ServerProcess
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.network import NetworkPath
 from tests.support.qdrants import QdrantServer

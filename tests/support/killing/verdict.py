@@ -17,7 +17,7 @@ from mnemolog.projections.qdrant_index.client import Collection
 from mnemolog.projections.qdrant_index.client import connect as connect_qdrant
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.doubles.store import MemoryStore
 from tests.support.killing.load import PIECES, TURNS, Load
 from tests.support.killing.processes import Deployment

@@ -11,8 +11,8 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store import client as redis_wire
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.redis_servers import shared_redis
 from tests.support.sample_commands import add_memory, add_message, delete_memory
 from tests.support.system.sequencers import Sequencers

@@ -11,8 +11,8 @@ from typing import Self
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.system.sequencers import RULES, Sequencers, everything
 

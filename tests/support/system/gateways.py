@@ -18,8 +18,8 @@ from mnemolog.process.server_process import ServerProcess
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.waiting import until

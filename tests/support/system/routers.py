@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from mnemolog.domain.codec import encode_command
 from mnemolog.workers.inbox.arrivals import Arrivals
 from mnemolog.workers.inbox.router import open_router
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.system.sequencers import RULES
 
 

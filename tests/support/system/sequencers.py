@@ -19,9 +19,9 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.sqlite.log import connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 

@@ -12,7 +12,7 @@ from typing import Any
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.brokers import Kafka
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.redis_servers import RedisServer

@@ -22,7 +22,7 @@ from kafka.errors import KafkaError
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
 from mnemolog.projections.redis_store import client as redis_wire
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis

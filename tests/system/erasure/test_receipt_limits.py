@@ -24,7 +24,7 @@ from mnemolog.server.retention.unpurged import REDIS, NotPurged
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.arrivals import was_inbox_used
 from mnemolog.workers.inbox.offsets import has_inbox
-from mnemolog.workers.log.kafka_topics import fetch_topics
+from mnemolog.workers.log.kafka.topics import fetch_topics
 from tests.support.publishing import inbox_event
 from tests.support.redis_servers import RedisServer
 from tests.support.system.stack import Stack

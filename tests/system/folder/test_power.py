@@ -30,7 +30,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.workers.log import sqlite
+from mnemolog.workers.log.sqlite import log as sqlite
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.support.crashes.disk import Flushes, record_flushes

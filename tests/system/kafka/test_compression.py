@@ -21,8 +21,8 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.topics import FACTS, TOPICS
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.settings.settings import BadConfiguration
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support import sample_commands
 from tests.support.examples import fill_in, read_programs
 from tests.support.killing.processes import TIMEOUT, Deployment, Node

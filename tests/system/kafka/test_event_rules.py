@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client import MnemologError
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.redis_servers import KvrocksServer, RedisServer
 from tests.support.system.reading import LAST_RELEASE, unpack_release
 from tests.support.system.stack import Stack

@@ -23,7 +23,7 @@ from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.settings.loading import load
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import RedisServer

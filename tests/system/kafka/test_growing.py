@@ -15,7 +15,7 @@ from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, P
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.streams import own_id
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis

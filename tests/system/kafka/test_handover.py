@@ -13,7 +13,7 @@ from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import page
 from mnemolog.settings.settings import Settings
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from mnemolog.workers.sequencer.standby import Standby
 from tests.support import sample_commands
 from tests.support.system.sequencers import envelope, everything

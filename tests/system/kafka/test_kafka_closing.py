@@ -11,8 +11,8 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaConnectionError
 
 from mnemolog.domain.values.topics import COMMANDS
-from mnemolog.workers.log.kafka_cluster import close_quietly
-from mnemolog.workers.log.kafka_topics import fetch_topics
+from mnemolog.workers.log.kafka.cluster import close_quietly
+from mnemolog.workers.log.kafka.topics import fetch_topics
 
 pytestmark = pytest.mark.system
 

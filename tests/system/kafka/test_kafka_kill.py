@@ -17,8 +17,8 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.projections.projector import Projector
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support import brokers, sample_commands
 from tests.support.brokers import Kafka
 from tests.support.doubles.store import MemoryStore

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.workers.log import kafka as kafka_log
-from mnemolog.workers.log import kafka_cluster
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka import log as kafka_log
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.network import NetworkPath
 from tests.support.system.sequencers import everything
 

@@ -12,9 +12,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.workers.hosting import membership
 from mnemolog.workers.hosting.assignment import Assignment
-from mnemolog.workers.log import kafka_transaction
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_transaction import Writer
+from mnemolog.workers.log.kafka import transaction as kafka_transaction
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.transaction import Writer
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
 from tests.support.waiting import until_async

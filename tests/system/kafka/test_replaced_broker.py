@@ -39,13 +39,15 @@ from mnemolog.projections.vectors.indexer import belongs_to_log
 from mnemolog.service.audit.change_feed import LogChanges
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import find_unforwarded
-from mnemolog.workers.log import kafka_client, kafka_offsets, kafka_probe
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_client import get_client
-from mnemolog.workers.log.kafka_expiry import fetch_ranges
-from mnemolog.workers.log.kafka_probe import BrokerProbe
-from mnemolog.workers.log.kafka_reader import PartitionReader
-from mnemolog.workers.log.kafka_tail import tail_topic
+from mnemolog.workers.log.kafka import offsets as kafka_offsets
+from mnemolog.workers.log.kafka import probe as kafka_probe
+from mnemolog.workers.log.kafka.expiry import fetch_ranges
+from mnemolog.workers.log.kafka.internals import client as kafka_client
+from mnemolog.workers.log.kafka.internals.client import get_client
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.kafka.probe import BrokerProbe
+from mnemolog.workers.log.kafka.reader import PartitionReader
+from mnemolog.workers.log.kafka.tail import tail_topic
 from mnemolog.workers.sequencer.replay import load_state, replay
 from mnemolog.workers.sequencer.standby import Standby
 from tests.support import sample_commands

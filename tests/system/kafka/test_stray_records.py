@@ -15,8 +15,8 @@ from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES, USAGE
 from mnemolog.projections.views import VERSION
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.kafka.records import headers_of
 from mnemolog.workers.usage.kafka import KafkaUsage
 from tests.support import sample_commands
 from tests.support.publishing import inbox_event

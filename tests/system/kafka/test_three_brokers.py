@@ -19,8 +19,8 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.topics import COMMANDS, FACTS
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail

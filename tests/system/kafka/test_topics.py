@@ -22,9 +22,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, TOPICS
 from mnemolog.producers import PublishError
 from mnemolog.settings.settings import BadConfiguration, Settings
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_topics import inspect
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.kafka.topics import inspect
 from tests.support.brokers import Kafka
 from tests.support.waiting import until, until_async
 

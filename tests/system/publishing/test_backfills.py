@@ -15,7 +15,7 @@ from mnemolog import Memory, MemoryEvent, Publisher, SessionEvent
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.workers.hosting.assignment import Assignment
-from mnemolog.workers.log.kafka_expiry import fetch_ranges
+from mnemolog.workers.log.kafka.expiry import fetch_ranges
 from tests.support.publishing import inbox_event
 from tests.support.system.gateways import Workers
 from tests.support.system.stack import Stack

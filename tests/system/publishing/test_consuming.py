@@ -15,8 +15,8 @@ from mnemolog import Memory
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.server_process import run_json
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.records import headers_of
 from tests.support.examples import fill_in, read_programs, run_example
 from tests.support.partition import Partition
 from tests.support.sample_commands import add_memory, add_message, delete_conversation, delete_memory

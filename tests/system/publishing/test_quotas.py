@@ -13,7 +13,7 @@ from mnemolog import AsyncPublisher, MemoryEvent
 from mnemolog.cluster.sequencing import sequence
 from mnemolog.domain.values.rules import Rules
 from mnemolog.monitoring.partitions import PartitionHealth
-from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka.log import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.system.routers import forward
@@ -63,7 +63,7 @@ async def test_a_throttled_publisher_waits_instead_of_losing_events(cluster):
 
 @story
 async def test_a_throttled_sequencer_retries_an_aborted_batch_with_fewer_commands(cluster, monkeypatch):
-    monkeypatch.setattr("mnemolog.workers.log.kafka_transaction._TIMEOUT_MS", 5_000)
+    monkeypatch.setattr("mnemolog.workers.log.kafka.transaction._TIMEOUT_MS", 5_000)
     async with connect(cluster) as publisher:
         for _ in range(300):
             await publisher.publish(MemoryEvent(user="ann", text=TEXT))

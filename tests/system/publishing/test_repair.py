@@ -17,8 +17,8 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.process.clock import now
 from mnemolog.workers.inbox.router import Router
-from mnemolog.workers.log.kafka_expiry import delete_old
-from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.log.kafka.expiry import delete_old
+from mnemolog.workers.log.kafka.records import headers_of
 from tests.support.publishing import inbox_event
 from tests.support.signing import AUTHORITY
 from tests.support.system.routers import forward

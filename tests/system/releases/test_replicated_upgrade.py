@@ -14,7 +14,7 @@ import pytest
 
 from deploy.stack.kafka import CannotStart, start_cluster
 from mnemolog import Memory, Publisher, SessionEvent
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.containers import skip_or_fail
 from tests.support.system.balancer import start_balancer
 from tests.support.system.reading import LAST_RELEASE, unpack_release

@@ -15,8 +15,8 @@ from mnemolog import Memory, Publisher
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support import qdrants
 from tests.support.laws.learner import serve_learner
 from tests.support.publishing import inbox_event

@@ -38,8 +38,8 @@ from mnemolog.settings.settings import Settings
 from mnemolog.settings.tls import kafka_options
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.inbox.offsets import has_inbox, wait_forwarded
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.publishing import inbox_event
 from tests.support.secured import PASSWORDS, USER, Secured
 from tests.support.system.sequencers import everything

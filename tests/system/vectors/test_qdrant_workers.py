@@ -25,7 +25,7 @@ from deploy.stack.kafka import free_port
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_index.client import Collection, connect
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer, start_own
 from tests.support.redis_servers import RedisServer

@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Span
 from mnemolog.projections.views import VERSION
 from mnemolog.projections.words.blocks import FORMAT, _unpack_block
 from mnemolog.projections.words.scoring import make_postings
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.erasure.judge import search_redis
 from tests.support.system.reading import ANN, unpack_release, write
 from tests.support.system.stack import Stack

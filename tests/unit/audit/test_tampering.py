@@ -17,7 +17,7 @@ import pytest
 
 from mnemolog.audit.log_reader import Differences
 from mnemolog.domain.values.times import DAY
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support.audit import scenes
 from tests.support.audit.tampering import OF_THE_LOG, OF_THE_VIEWS, Change
 from tests.support.effort import scale_examples

@@ -17,7 +17,7 @@ from mnemolog.domain.copies.person_copy import page
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 
 pytestmark = pytest.mark.unit
 

@@ -17,7 +17,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.folder import views
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.workers.log.sqlite_scrub import needs_rewrite
+from mnemolog.workers.log.sqlite.scrub import needs_rewrite
 from tests.support import sample_commands
 from tests.support.command_line import bring, cut_short
 from tests.support.crashes.calls import each_crash

@@ -17,7 +17,7 @@ from mnemolog.domain.values.records import Position
 from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.pending_commands import PendingCallers, PendingCommand
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support import sample_commands
 from tests.support.crashes.calls import each_crash
 from tests.support.files import find_files

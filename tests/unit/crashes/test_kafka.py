@@ -22,9 +22,9 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import CONTROL_KEY, DeadLetter, FactRecord, OutcomeRecord, Position, Transaction
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES, USAGE
 from mnemolog.producers import Publisher, PublishError
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_records import headers_of
-from mnemolog.workers.log.kafka_topics import fetch_topics
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.kafka.records import headers_of
+from mnemolog.workers.log.kafka.topics import fetch_topics
 from tests.support import sample_commands
 from tests.support.crashes.calls import each_crash
 from tests.support.doubles.store import MemoryStore
@@ -37,8 +37,8 @@ pytestmark = pytest.mark.unit
 
 TAKE_OVER = """
 import asyncio, sys
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
+from mnemolog.workers.log.kafka.cluster import Cluster
 
 async def take():
     log = KafkaLog(Cluster(sys.argv[1], prefix=sys.argv[2], client_id="another"))

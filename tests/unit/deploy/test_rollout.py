@@ -15,7 +15,7 @@ import yaml
 
 from mnemolog.cluster.topic_settings import declare_topics
 from mnemolog.projections.views import VERSION
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support import kubectl
 
 pytestmark = [

@@ -20,8 +20,8 @@ from mnemolog.folder import housekeeping
 from mnemolog.folder.log_loop import LogLoop
 from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.workers.log import sqlite
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite import log as sqlite
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.support import sample_commands
 from tests.support.waiting import until

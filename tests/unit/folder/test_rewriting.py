@@ -16,7 +16,7 @@ from mnemolog.domain.events import cloud_event
 from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.write_timeout import WriteTimeout
 from mnemolog.server import receipts
-from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import scrub as sqlite_scrub
 from tests.support.erasure.judge import search_files
 from tests.support.served_folder import serve_folder
 
@@ -31,7 +31,7 @@ with Memory(sys.argv[1]) as memory:
 LARGE_HOLDER = """
 import sys
 from mnemolog import Memory
-from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import scrub as sqlite_scrub
 sqlite_scrub._BYTES_A_SECOND = 1
 memory = Memory(sys.argv[1])
 print(flush=True)

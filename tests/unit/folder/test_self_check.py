@@ -28,7 +28,7 @@ from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore, is_distrusted
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.workers.log.sqlite import SqliteLog, connect
+from mnemolog.workers.log.sqlite.log import SqliteLog, connect
 from tests.support import sample_commands
 from tests.support.audit import scenes, tampering
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.golden.make_folder import FOLDERS, UNDECIDED
 from tests.support import sample_commands
 from tests.support.audit import scenes

@@ -37,7 +37,7 @@ os._exit(0)
 _FORKING_WRITER = """
 import os, sys
 from pathlib import Path
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 
 database = connect(Path(sys.argv[1]), durable=False)
 database.execute("CREATE TABLE notes (text)")

@@ -16,7 +16,7 @@ from mnemolog.projections.stores import row_cache
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.views import keys
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 
 pytestmark = pytest.mark.unit
 KEY, INDEX = keys.token("acme", "t-1"), keys.index("token", "hash")

@@ -9,9 +9,9 @@ import pytest
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError, ProducerFenced
 
-from mnemolog.workers.log import kafka_cluster
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
-from mnemolog.workers.log.kafka_transaction import Writer
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.transaction import Writer
 from tests.support.waiting import is_empty, until_async
 
 

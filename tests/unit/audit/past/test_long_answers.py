@@ -20,7 +20,7 @@ from mnemolog.client import TooLarge
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.long_responses import LongResponse
 from mnemolog.projections.person_export import PersonExporter
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support.path_names import repeat_name
 from tests.support.served_folder import serve_folder
 from tests.support.waiting import until

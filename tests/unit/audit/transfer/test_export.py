@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
 from tests.support.doubles.log import MemoryLog

@@ -16,7 +16,7 @@ from mnemolog.audit.verification.rederivation import candidates
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import project
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 from tests.support.audit import scenes

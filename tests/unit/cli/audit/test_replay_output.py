@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client import Invalid
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 
 pytestmark = pytest.mark.unit
 

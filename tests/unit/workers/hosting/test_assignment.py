@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.hosting.balancing import Member, Share
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.unit

@@ -10,8 +10,8 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 
 pytestmark = pytest.mark.unit
 

@@ -7,7 +7,7 @@ from aiokafka.record.default_records import _DefaultRecordBatchBuilderPy
 from aiokafka.record.util import calc_crc32c
 
 from mnemolog.domain.values.records import UNREADABLE_HEADER
-from mnemolog.workers.log.kafka_batches import TolerantRecords
+from mnemolog.workers.log.kafka.internals.batches import TolerantRecords
 
 pytestmark = pytest.mark.unit
 PRODUCER_ID = 7

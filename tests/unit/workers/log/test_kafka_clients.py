@@ -11,9 +11,10 @@ from aiokafka.producer import sender
 from aiokafka.protocol.commit import OffsetFetchRequest
 
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.workers.log import kafka_cluster, kafka_patches
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
-from mnemolog.workers.log.kafka_connections import open_connection
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.internals import patches as kafka_patches
+from mnemolog.workers.log.kafka.internals.connections import open_connection
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit

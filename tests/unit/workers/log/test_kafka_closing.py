@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 
 pytestmark = pytest.mark.unit
 

@@ -9,10 +9,10 @@ from aiokafka.errors import IllegalOperation, KafkaError, ProducerFenced
 
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.topics import FACTS, OUTCOMES
-from mnemolog.workers.log import kafka_transaction
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_records import ProducedRecord
-from mnemolog.workers.log.kafka_transaction import Writer
+from mnemolog.workers.log.kafka import transaction as kafka_transaction
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.records import ProducedRecord
+from mnemolog.workers.log.kafka.transaction import Writer
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit

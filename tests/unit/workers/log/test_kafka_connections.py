@@ -9,7 +9,7 @@ from aiokafka.conn import AIOKafkaConnection
 from aiokafka.errors import KafkaConnectionError
 from aiokafka.protocol.produce import ProduceRequest
 
-from mnemolog.workers.log.kafka_connections import open_connection
+from mnemolog.workers.log.kafka.internals.connections import open_connection
 
 pytestmark = pytest.mark.unit
 

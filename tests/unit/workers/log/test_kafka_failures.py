@@ -11,9 +11,10 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthoriza
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import START, CommandRecord, Transaction
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS
-from mnemolog.workers.log import kafka, kafka_cluster
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka import log as kafka
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from mnemolog.workers.usage import kafka as kafka_usage
 from tests.support.doubles.kafka_offsets import trust_fake_consumers
 from tests.support.system.sequencers import story

@@ -15,12 +15,15 @@ from aiokafka.protocol.admin import DescribeConfigsRequest, DescribeConfigsRespo
 from aiokafka.protocol.metadata import MetadataRequest, MetadataResponse_v5
 from aiokafka.protocol.offset import OffsetResponse_v3
 
-from mnemolog.workers.log import kafka_brokers, kafka_client, kafka_cluster, kafka_offsets
-from mnemolog.workers.log.kafka_brokers import LiveBrokers
-from mnemolog.workers.log.kafka_client import get_client
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_offsets import fetch_ends, find_offsets
-from mnemolog.workers.log.kafka_patches import patch_aiokafka
+from mnemolog.workers.log.kafka import brokers as kafka_brokers
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka import offsets as kafka_offsets
+from mnemolog.workers.log.kafka.brokers import LiveBrokers
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.internals import client as kafka_client
+from mnemolog.workers.log.kafka.internals.client import get_client
+from mnemolog.workers.log.kafka.internals.patches import patch_aiokafka
+from mnemolog.workers.log.kafka.offsets import fetch_ends, find_offsets
 from tests.support.system.sequencers import story
 from tests.support.waiting import until_async
 

@@ -7,9 +7,9 @@ import pytest
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.workers.log import kafka_reader
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_reader import PartitionReader
+from mnemolog.workers.log.kafka import reader as kafka_reader
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.reader import PartitionReader
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit

@@ -11,8 +11,8 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError, KafkaTimeoutError, OffsetOutOfRangeError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_reader import PartitionReader
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.reader import PartitionReader
 
 pytestmark = pytest.mark.unit
 

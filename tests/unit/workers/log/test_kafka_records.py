@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.records import UNREADABLE_HEADER, DeadLetter
-from mnemolog.workers.log.kafka_records import decode_dead_letter, fact_of
+from mnemolog.workers.log.kafka.records import decode_dead_letter, fact_of
 
 pytestmark = pytest.mark.unit
 

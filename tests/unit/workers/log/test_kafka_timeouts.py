@@ -11,9 +11,9 @@ import pytest
 from aiokafka.errors import KafkaConnectionError
 from aiokafka.protocol.metadata import MetadataResponse_v5
 
-from mnemolog.workers.log import kafka_cluster
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_patches import patch_aiokafka
+from mnemolog.workers.log.kafka import cluster as kafka_cluster
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.internals.patches import patch_aiokafka
 
 pytestmark = pytest.mark.unit
 

@@ -10,11 +10,11 @@ from aiokafka.errors import KafkaError, TopicAuthorizationFailedError, UnknownTo
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, OUTCOMES
-from mnemolog.workers.log import kafka_topics
-from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_expiry import delete_old, fetch_ranges
-from mnemolog.workers.log.kafka_tail import tail_topic
-from mnemolog.workers.log.kafka_topics import ExistingTopic, fetch_topics, inspect
+from mnemolog.workers.log.kafka import topics as kafka_topics
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.expiry import delete_old, fetch_ranges
+from mnemolog.workers.log.kafka.tail import tail_topic
+from mnemolog.workers.log.kafka.topics import ExistingTopic, fetch_topics, inspect
 from tests.support.doubles.kafka_offsets import trust_fake_consumers
 from tests.support.system.sequencers import story
 

@@ -14,9 +14,10 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.records import START, OutcomeRecord, Transaction
-from mnemolog.workers.log import sqlite, sqlite_checkpoint
-from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
+from mnemolog.workers.log.sqlite import checkpoint as sqlite_checkpoint
+from mnemolog.workers.log.sqlite import log as sqlite
+from mnemolog.workers.log.sqlite.checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
+from mnemolog.workers.log.sqlite.log import connect
 from tests.support.system.sequencers import story
 from tests.support.waiting import until
 

@@ -9,9 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.workers.log import sqlite, sqlite_locks
-from mnemolog.workers.log.sqlite_checkpoint import restart_wal
-from mnemolog.workers.log.sqlite_packing import unpack_headers, unpack_outcome
+from mnemolog.workers.log.sqlite import locks as sqlite_locks
+from mnemolog.workers.log.sqlite import log as sqlite
+from mnemolog.workers.log.sqlite.checkpoint import restart_wal
+from mnemolog.workers.log.sqlite.packing import unpack_headers, unpack_outcome
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit

@@ -8,9 +8,9 @@ from aiokafka.errors import ProducerFenced
 
 from mnemolog.domain.values.errors import Fenced
 from mnemolog.domain.values.records import START, OutcomeRecord, Transaction
-from mnemolog.workers.log import kafka_transaction
-from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka import transaction as kafka_transaction
+from mnemolog.workers.log.kafka.cluster import Cluster
+from mnemolog.workers.log.kafka.log import KafkaLog
 from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit

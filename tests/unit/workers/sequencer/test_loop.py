@@ -23,7 +23,7 @@ from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, Position,
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
-from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from mnemolog.workers.sequencer import loop, replay
 from mnemolog.workers.sequencer.loop import SequencerLoop

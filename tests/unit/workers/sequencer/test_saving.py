@@ -15,7 +15,7 @@ from mnemolog.domain.codec import Envelope, decode_fact, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 from mnemolog.workers.sequencer import loop, replay, snapshot_sqlite, state
 from mnemolog.workers.sequencer import standby as standby_module
 from mnemolog.workers.sequencer.loop import SequencerLoop

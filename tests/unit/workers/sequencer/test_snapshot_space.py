@@ -10,7 +10,7 @@ from mnemolog.domain.aggregates.state import Acceptance, Slot
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
-from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.log.sqlite.log import connect
 from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot

@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mnemolog.workers.log.sqlite_checkpoint import open_on
+from mnemolog.workers.log.sqlite.checkpoint import open_on
 
 _IN_USE_RANGES = {"": (0x4000_0002, 510), "-shm": (128, 1)}
 """The byte range (start, length) that every SQLite connection read-locks, keyed by file suffix."""

@@ -38,11 +38,12 @@ from mnemolog.domain.values.records import (
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.files import explain_descriptor_shortage
-from mnemolog.workers.log import sqlite_event_ids, sqlite_scrub
-from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, checkpoint_wal, restart_wal
-from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
-from mnemolog.workers.log.sqlite_locks import GuardedConnection
-from mnemolog.workers.log.sqlite_packing import (
+from mnemolog.workers.log.sqlite import event_ids as sqlite_event_ids
+from mnemolog.workers.log.sqlite import scrub as sqlite_scrub
+from mnemolog.workers.log.sqlite.checkpoint import can_checkpoint_concurrently, checkpoint_wal, restart_wal
+from mnemolog.workers.log.sqlite.expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
+from mnemolog.workers.log.sqlite.locks import GuardedConnection
+from mnemolog.workers.log.sqlite.packing import (
     REMEDY,
     pack_headers,
     pack_outcome,

@@ -27,8 +27,9 @@ from aiokafka.structs import RecordMetadata
 
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.topics import FACTS, OUTCOMES
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly, limit_wait
-from mnemolog.workers.log.kafka_records import ProducedRecord
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly, limit_wait
+from mnemolog.workers.log.kafka.internals.members import get_broker_error
+from mnemolog.workers.log.kafka.records import ProducedRecord
 
 _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState)
 _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
@@ -123,7 +124,7 @@ class Writer:
         except BaseException as error:
             if (time.monotonic() - started) * 1_000 > self._timeout_ms and len(records.get(OUTCOMES, ())) == 1:
                 self.next_timeout_ms = min(2 * self._timeout_ms, _MAX_TIMEOUT_MS)
-            broker_error = _get_broker_error(producer)
+            broker_error = get_broker_error(producer)
             # The shield lets the abort and the close finish even if this task is cancelled meanwhile.
             await asyncio.shield(self._give_up(producer))
 
@@ -172,16 +173,7 @@ class Writer:
         self._producer = None
         await close_quietly(producer.abort_transaction)
         await close_quietly(producer.stop)
-        _get_broker_error(producer)  # retrieve the error, or asyncio would log it later
-
-
-def _get_broker_error(producer: AIOKafkaProducer) -> BaseException | None:
-    """Return the error that the broker gave for the producer's transaction, or None.
-
-    After a background failure, the producer's next call raises only a generic error.
-    """
-    waiter = producer._txn_manager.wait_for_transaction_end()  # noqa: SLF001 -- no public API
-    return waiter.exception() if waiter is not None and waiter.done() and not waiter.cancelled() else None
+        get_broker_error(producer)  # retrieve the error, or asyncio would log it later
 
 
 def _is_fenced(error: BaseException | None) -> bool:

@@ -19,8 +19,8 @@ from aiokafka.cluster import ClusterMetadata
 from aiokafka.errors import KafkaError
 from aiokafka.protocol.coordination import FindCoordinatorRequest
 
-from mnemolog.workers.log.kafka_client import Client, get_client, list_brokers
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.internals.client import Client, get_client, list_brokers
 
 _QUIET_SECONDS = 6.0
 """A broker is probed if it has answered no request of this process for this long.

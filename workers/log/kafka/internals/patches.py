@@ -5,10 +5,10 @@
    before it has written the markers, and then asks the client to retry the start of the next transaction.
 3. A partly read fetch is freed immediately. It forms a reference cycle with its generator, so each seek would otherwise
    retain up to 1 MiB until the next garbage collection, which is rare in our processes.
-4. Readers tolerate header names that are not UTF-8, and empty control batches (`kafka_batches`).
+4. Readers tolerate header names that are not UTF-8, and empty control batches (`batches.py`).
 5. A broker that is not ready yet causes an error instead of an empty answer, and a cancelled start leaks no connection
-   (`kafka_connections`).
-6. A closed connection discards the records that it has not sent (`kafka_connections`).
+   (`connections.py`).
+6. A closed connection discards the records that it has not sent (`connections.py`).
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from aiokafka.producer import sender
 from aiokafka.protocol.metadata import MetadataRequest
 
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.workers.log.kafka_batches import TolerantRecords
-from mnemolog.workers.log.kafka_connections import open_connection
+from mnemolog.workers.log.kafka.internals.batches import TolerantRecords
+from mnemolog.workers.log.kafka.internals.connections import open_connection
 
 
 @cache

@@ -1,6 +1,6 @@
 """The network client inside our consumers, producers and admin clients, which follows the real leaders.
 
-1. It sends nothing to a replaced broker (`kafka_brokers`). aiokafka then treats that broker as down, and asks the
+1. It sends nothing to a replaced broker (`brokers.py`). aiokafka then treats that broker as down, and asks the
    others for the new leaders and coordinators.
 2. One client per process looks for replaced brokers every few seconds. It asks two brokers in turn, and about no topic,
    so the cost does not grow with the cluster or with the number of clients.
@@ -32,7 +32,7 @@ from aiokafka.protocol.admin import DescribeConfigsRequest
 from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
-from mnemolog.workers.log.kafka_brokers import CHECK_SECONDS, TAKEOVER_SECONDS, LiveBrokers
+from mnemolog.workers.log.kafka.brokers import CHECK_SECONDS, TAKEOVER_SECONDS, LiveBrokers
 
 KafkaClient: TypeAlias = AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient
 _LAST_LEADER_ONLY_FETCH = 10

@@ -24,7 +24,7 @@ from aiokafka.errors import KafkaError, TopicAuthorizationFailedError, UnknownTo
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX, RETENTION, TOPICS, find_lossy_settings
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
 _POLL_SECONDS = 0.1

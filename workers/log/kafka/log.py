@@ -3,7 +3,7 @@
 1. Reads return committed records from explicit offsets, without a consumer group: the caller keeps the positions.
 2. `take` fences the previous sequencer. `commit` is one Kafka transaction; after a failure, call `take` again.
 3. Once this object has committed records or returned an end offset, its reads reach at least that far. An end is
-   never old, because it is confirmed with the partition's replicas (`kafka_offsets`). A read alone can be old, so ask
+   never old, because it is confirmed with the partition's replicas (`offsets.py`). A read alone can be old, so ask
    for the end before concluding that a record does not exist.
 4. Timestamps come from the broker, have millisecond precision, and may go backwards. `decide` makes them increase
    within each stream.
@@ -32,10 +32,10 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthoriza
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, MissedFacts, Unavailable
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly, limit_wait
-from mnemolog.workers.log.kafka_offsets import fetch_ends
-from mnemolog.workers.log.kafka_reader import PartitionReader
-from mnemolog.workers.log.kafka_records import (
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly, limit_wait
+from mnemolog.workers.log.kafka.offsets import fetch_ends
+from mnemolog.workers.log.kafka.reader import PartitionReader
+from mnemolog.workers.log.kafka.records import (
     FetchedRecord,
     command_of,
     fact_of,
@@ -43,8 +43,8 @@ from mnemolog.workers.log.kafka_records import (
     headers_of,
     outcome_of,
 )
-from mnemolog.workers.log.kafka_topics import fetch_topics, inspect
-from mnemolog.workers.log.kafka_transaction import Writer
+from mnemolog.workers.log.kafka.topics import fetch_topics, inspect
+from mnemolog.workers.log.kafka.transaction import Writer
 
 USED = frozenset({COMMANDS, FACTS, OUTCOMES})
 """The topics needed to write commands and read their outcomes."""

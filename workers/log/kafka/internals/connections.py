@@ -1,6 +1,6 @@
 """Broker connections that detect errors aiokafka misses, and never send records after being closed.
 
-`kafka_patches` makes every client use them.
+`patches.py` makes every client use them.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from aiokafka import AIOKafkaConsumer, ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
-from mnemolog.workers.log.kafka_offsets import fetch_ends
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.offsets import fetch_ends
 
 _Offsets = dict[TopicPartition, int]
 

@@ -6,18 +6,17 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import chain
 from typing import Any, TypeVar
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.errors import KafkaError, KafkaTimeoutError
+from aiokafka.errors import KafkaTimeoutError
 
 from mnemolog.domain.values.topics import FACTS, LARGEST_REQUEST
-from mnemolog.workers.log.kafka_brokers import LiveBrokers
-from mnemolog.workers.log.kafka_client import Client, KafkaClient, get_client
-from mnemolog.workers.log.kafka_connections import silence_client
-from mnemolog.workers.log.kafka_patches import patch_aiokafka
+from mnemolog.workers.log.kafka.brokers import LiveBrokers
+from mnemolog.workers.log.kafka.internals.client import Client, KafkaClient
+from mnemolog.workers.log.kafka.internals.members import force_close
+from mnemolog.workers.log.kafka.internals.patches import patch_aiokafka
 
 ELECTION_SECONDS = 40.0
 """A timeout that is long enough for Kafka to replace a broker."""
@@ -145,7 +144,7 @@ class Cluster:
         return self.create_client(AIOKafkaAdminClient)
 
     def create_client(self, kind: type[_AnyClient], answer_ms: int | None = None, **settings: Any) -> _AnyClient:
-        """Return a client that follows the real leaders (`kafka_client`). `answer_ms` is its timeout per request."""
+        """Return a client that follows the real leaders. `answer_ms` is its timeout per request."""
         shared = {"bootstrap_servers": self.known, "client_id": self.client_id, "connections_max_idle_ms": _IDLE_MS}
         client = kind(**{**shared, **settings, **self.options})
         Client.adopt(client, self.brokers, answer_ms or _REQUEST_TIMEOUT_MS)
@@ -198,7 +197,7 @@ async def close_quietly(act: Callable[[], Awaitable[object]]) -> None:
             # Only force a client's `stop` or `close`, not other actions such as aborting a transaction.
             client = getattr(act, "__self__", None)
             if isinstance(client, KafkaClient) and act.__name__ in {"stop", "close"}:
-                forcing = asyncio.create_task(_force_close(client))
+                forcing = asyncio.create_task(force_close(client, _CLOSE_TIMEOUT_SECONDS))
                 _forcing.add(forcing)
                 forcing.add_done_callback(_forcing.discard)
                 await asyncio.wait([forcing], timeout=_FORCE_CLOSE_SECONDS)
@@ -206,28 +205,6 @@ async def close_quietly(act: Callable[[], Awaitable[object]]) -> None:
 
 _forcing: set[asyncio.Task[None]] = set()
 """Keeps running tasks alive, since the event loop only holds weak references to them."""
-
-
-async def _force_close(client: KafkaClient) -> None:
-    """Cancel a client's tasks and close its connections. Its own `stop` would give up at the first failure."""
-    parts = []
-    if isinstance(client, AIOKafkaProducer):
-        silence_client(client.client)
-        client._message_accumulator.fail_all(KafkaError("given up"))  # noqa: SLF001 -- the client does the same on an error
-        for batch in chain.from_iterable(client._message_accumulator._batches.values()):  # noqa: SLF001 -- no other way
-            batch._drain_waiter.exception()  # noqa: SLF001 -- retrieve the exception so that asyncio does not log it
-        parts.append(client._sender)  # noqa: SLF001 -- stop() closes it only after sending everything
-    elif isinstance(client, AIOKafkaConsumer) and (fetcher := client._fetcher):  # noqa: SLF001 -- no public API
-        coordinator = getattr(client._coordinator, "__dict__", {})  # noqa: SLF001 -- each kind has other tasks
-        for task in (*coordinator.values(), *fetcher._pending_tasks):  # noqa: SLF001 -- they would connect again
-            if isinstance(task, asyncio.Task):
-                task.cancel()
-        parts.append(fetcher)
-
-    for part in (*parts, get_client(client)):
-        with contextlib.suppress(Exception, asyncio.CancelledError):
-            async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
-                await part.close()
 
 
 async def _attempt(act: Callable[[], Awaitable[object]]) -> bool:

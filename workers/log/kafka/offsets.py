@@ -20,7 +20,6 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Mapping
-from typing import Any
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.cluster import ClusterMetadata
@@ -28,7 +27,8 @@ from aiokafka.errors import KafkaError, KafkaTimeoutError, LeaderNotAvailableErr
 from aiokafka.protocol.offset import OffsetResetStrategy
 
 from mnemolog.domain.values.topics import IN_SYNC
-from mnemolog.workers.log.kafka_client import Client, get_client, list_brokers
+from mnemolog.workers.log.kafka.internals.client import Client, get_client, list_brokers
+from mnemolog.workers.log.kafka.internals.members import ask_for_offsets, describe_partition
 
 _TIMEOUT_SECONDS = 40.0
 """How long a lookup is retried. This is long enough for Kafka to elect a new leader."""
@@ -104,8 +104,9 @@ async def _ask_leaders(
     votes = _Votes(client.cluster, leaders)
     confirming = asyncio.create_task(_confirm(client, votes)) if confirm and votes.undecided else None
     try:
-        ask = consumer._fetcher._proc_offset_request  # noqa: SLF001 -- the public call hides which broker has answered
-        answers = await asyncio.gather(*(ask(leader, topics) for leader, topics in wanted.items()))
+        answers = await asyncio.gather(
+            *(ask_for_offsets(consumer, leader, topics) for leader, topics in wanted.items())
+        )
         if confirming and not await confirming:
             raise votes.make_error()
     finally:
@@ -123,8 +124,8 @@ class _Votes:
         """The views of the brokers that have responded."""
         self.min_in_sync: dict[str, str | None] = {}
         """The results of `fetch_setting` for each topic's `min.insync.replicas`, which only rule 2 may need."""
-        self._replicas = {tp: _describe(view, tp).replicas for tp in leaders}
-        self.in_sync = {broker for tp in leaders for broker in _describe(view, tp).isr}
+        self._replicas = {tp: describe_partition(view, tp).replicas for tp in leaders}
+        self.in_sync = {broker for tp in leaders for broker in describe_partition(view, tp).isr}
         """The brokers that the client believes to be in sync for one of the partitions."""
 
     @property
@@ -180,10 +181,12 @@ class _Votes:
         if own_view is None or any(view.leader_for_partition(tp) != self.leaders[tp] for view in self.views.values()):
             return False
         # A hosted service may name replicas that clients cannot address. A replaced broker still lists its peers.
-        return self._list_supporters(tp).issuperset(list_brokers(own_view).keys() & _describe(own_view, tp).isr)
+        return self._list_supporters(tp).issuperset(
+            list_brokers(own_view).keys() & describe_partition(own_view, tp).isr
+        )
 
     def _has_enough_in_sync(self, tp: TopicPartition) -> bool:
-        partition = _describe(self.views[self.leaders[tp]], tp)
+        partition = describe_partition(self.views[self.leaders[tp]], tp)
         if len(partition.isr) >= len(partition.replicas):
             return True
         minimum = self.min_in_sync.get(tp.topic)
@@ -233,8 +236,3 @@ async def _confirm(client: Client, votes: _Votes) -> bool:
     if votes.undecided:
         client.compare_views(votes.views)
     return not votes.undecided
-
-
-def _describe(view: ClusterMetadata, tp: TopicPartition) -> Any:
-    """Return a partition's leader, replicas and in-sync replicas."""
-    return view._partitions[tp.topic][tp.partition]  # noqa: SLF001 -- no public API

@@ -10,9 +10,9 @@ from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka_client import get_client
-from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
-from mnemolog.workers.log.kafka_offsets import fetch_ends, find_offsets
+from mnemolog.workers.log.kafka.cluster import Cluster, close_quietly
+from mnemolog.workers.log.kafka.internals.client import get_client
+from mnemolog.workers.log.kafka.offsets import fetch_ends, find_offsets
 
 
 async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -> list[range]:

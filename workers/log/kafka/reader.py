@@ -31,9 +31,10 @@ from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import is_full_page, page_of
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, close_quietly
-from mnemolog.workers.log.kafka_offsets import fetch_ends
-from mnemolog.workers.log.kafka_records import FetchedRecord
+from mnemolog.workers.log.kafka.cluster import FETCH_BYTES, Cluster, close_quietly
+from mnemolog.workers.log.kafka.internals.members import set_fetch_bytes
+from mnemolog.workers.log.kafka.offsets import fetch_ends
+from mnemolog.workers.log.kafka.records import FetchedRecord
 
 _MARKER_WAIT_SECONDS, _MARKER_POLL_SECONDS = 0.5, 0.02
 """How long to wait for a transaction marker after its records, and how often to poll for it."""
@@ -222,7 +223,7 @@ class PartitionReader:
 
         Return whether any records arrived, even if they were filtered.
         """
-        consumer._fetcher._max_partition_fetch_bytes = max_bytes  # noqa: SLF001 -- it has no setter
+        set_fetch_bytes(consumer, max_bytes)
         consumer.resume(self._tp)
         fetched = await consumer.getmany(self._tp, timeout_ms=round(wait_seconds * 1_000))
         if not fetched:

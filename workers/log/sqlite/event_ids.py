@@ -14,7 +14,7 @@ from mnemolog.domain.codec import EVENT_ID, decode_fact, decode_outcome, is_reje
 from mnemolog.domain.events.tracing import PersonErasure, Sender, find_user
 from mnemolog.domain.numbering import hash_user
 from mnemolog.domain.values.records import CommandRecord, Transaction
-from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import scrub as sqlite_scrub
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS rejected_events (command INTEGER PRIMARY KEY, tenant TEXT, user_sha256 TEXT, source TEXT,
