@@ -32,9 +32,10 @@ from mnemolog.client import Memory
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.clock import now
 from mnemolog.process.server_process import ServerProcess
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.plan import name_release
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.projections.redis_store.versions import FIRST
 from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.brokers import Kafka

@@ -11,10 +11,10 @@ from contextlib import asynccontextmanager
 
 from mnemolog.cluster.clients import app_name, redis
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.files import name_drop_flag
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.reachability import find_unreachable
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Probe
 from mnemolog.workers.hosting.balancing import SHARED

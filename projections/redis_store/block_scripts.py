@@ -8,7 +8,7 @@ users.
 
 from __future__ import annotations
 
-from mnemolog.projections.redis_store.client import Script
+from mnemolog.projections.redis_store.link import Script
 from mnemolog.projections.words.blocks import FORMAT
 
 _QUEUED_FROM_ROWS = 64

@@ -21,8 +21,10 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from mnemolog.domain.values.errors import StoreFull, Unavailable
-from mnemolog.projections.redis_store.client import Client, Link, RedisTransport, Script
+from mnemolog.projections.redis_store.client import Client
+from mnemolog.projections.redis_store.link import Link, Script
 from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.projections.redis_store.versions import FIRST
 
 _log = logging.getLogger(__name__)

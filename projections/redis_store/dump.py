@@ -8,10 +8,11 @@ from mnemolog.domain.ports.audit import StoredIndex, StoredRow, digest_members
 from mnemolog.domain.ports.storage import NO_END, Checkpoint
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.view_ops import Append
-from mnemolog.projections.redis_store.client import Client, RedisTransport, scan_keys
+from mnemolog.projections.redis_store.client import Client
 from mnemolog.projections.redis_store.packing import stem_of, unpack_fields, unpack_member, unpack_places
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.scripts import OFFSETS
+from mnemolog.projections.redis_store.transport import RedisTransport, scan_keys
 from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker, parse_checkpoint
 
 _STEP_ITEMS = 500

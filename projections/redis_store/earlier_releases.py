@@ -10,8 +10,8 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 
-from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.plan import LAST_UNMARKED_RELEASE, PartitionKeys
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.projections.redis_store.versions import DISCARDED, FIRST, live_key, remove, text_of
 from mnemolog.projections.views import VERSION
 

@@ -17,8 +17,9 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisTransport, Script
 from mnemolog.projections.redis_store.kvrocks import require_safe_settings
+from mnemolog.projections.redis_store.link import Script
+from mnemolog.projections.redis_store.transport import RedisTransport
 
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 60.0

@@ -17,7 +17,7 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.capacity import parse_disk_usage
-from mnemolog.projections.redis_store.client import Link
+from mnemolog.projections.redis_store.link import Link
 
 _OLDEST_VERSION = (2, 14)
 _POLL_SECONDS = 0.2

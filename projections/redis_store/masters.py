@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mnemolog.projections.redis_store.client import Link
+from mnemolog.projections.redis_store.link import Link
 
 _ABSENT = frozenset({"fail", "handshake", "noaddr"})
 

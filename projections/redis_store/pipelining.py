@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisTransport, Script, ScriptCall
+from mnemolog.projections.redis_store.link import Script, ScriptCall
+from mnemolog.projections.redis_store.transport import RedisTransport
 
 _MOST_READS = 16
 """Batches are kept small, because each read waits for all replies and a reply can be a megabyte."""

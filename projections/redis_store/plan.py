@@ -21,7 +21,7 @@ from typing import Any
 
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
 from mnemolog.projections.redis_store.block_scripts import DROP_BLOCKS, UPDATE_QUEUE
-from mnemolog.projections.redis_store.client import RedisCommand
+from mnemolog.projections.redis_store.link import RedisCommand
 from mnemolog.projections.redis_store.packing import (
     Places,
     pack_member,

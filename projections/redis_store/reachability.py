@@ -7,7 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisNode, RedisTransport, SlotMovedError
+from mnemolog.projections.redis_store.link import SlotMovedError
+from mnemolog.projections.redis_store.transport import RedisNode, RedisTransport
 
 
 async def find_unreachable(wire: RedisTransport, keys: Iterable[str]) -> dict[str, str]:

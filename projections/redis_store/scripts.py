@@ -9,7 +9,7 @@ In the Lua code, `at` is the stored checkpoint.
 from __future__ import annotations
 
 from mnemolog.projections.redis_store.block_scripts import LIST_BLOCKS, QUEUE
-from mnemolog.projections.redis_store.client import Script
+from mnemolog.projections.redis_store.link import Script
 from mnemolog.projections.redis_store.packing import LUA
 from mnemolog.projections.redis_store.versions import CURRENT
 

@@ -36,8 +36,9 @@ from contextlib import AbstractAsyncContextManager
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
-from mnemolog.projections.redis_store.client import Link, RedisTransport, Script, scan_for_deletion
+from mnemolog.projections.redis_store.link import Link, Script
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
+from mnemolog.projections.redis_store.transport import RedisTransport, scan_for_deletion
 from mnemolog.projections.views import VERSION
 
 SECONDS = 30.0

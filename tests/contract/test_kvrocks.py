@@ -13,9 +13,10 @@ from mnemolog.domain.values.view_ops import Drop, Put, Rank
 from mnemolog.projections.redis_store import address_watch, kvrocks
 from mnemolog.projections.redis_store import files as files_module
 from mnemolog.projections.redis_store import store as store_module
-from mnemolog.projections.redis_store.client import Link, connect
+from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.dump import RedisDump
 from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.files import find_files
 from tests.support.redis_servers import KvrocksServer

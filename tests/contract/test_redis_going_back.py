@@ -12,9 +12,10 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Drop, Put
 from mnemolog.projections.redis_store import address_watch, store
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.earlier_releases import ABANDONED_SECONDS, AbandonedViews, EarlierViews
 from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 

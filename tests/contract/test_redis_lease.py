@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisTransport
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.projections.redis_store.versions import hold_lease
 from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner

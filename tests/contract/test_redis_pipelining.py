@@ -7,8 +7,9 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Put
-from mnemolog.projections.redis_store.client import RedisTransport, Script
+from mnemolog.projections.redis_store.link import Script
 from mnemolog.projections.redis_store.pipelining import ReadPipeline
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner
 from tests.support.store_story import at, story

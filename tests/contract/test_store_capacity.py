@@ -14,7 +14,8 @@ from mnemolog.domain.values.errors import WriteRefused
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.redis_store import capacity as capacity_module
 from mnemolog.projections.redis_store.capacity import StoreCapacity, parse_disk_usage
-from mnemolog.projections.redis_store.client import Link, connect
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.redis_servers import KvrocksServer, RedisServer, run_cluster
 from tests.support.store_story import at

@@ -20,9 +20,11 @@ from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.redis_store import versions
-from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.link import Link, RedisCommand
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support import sample_commands
 from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples

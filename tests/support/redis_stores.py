@@ -5,10 +5,10 @@ from __future__ import annotations
 import uuid
 
 from mnemolog.projections.redis_store import client
-from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.packing import pack_row, unpack_fields, unpack_places
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.projections.redis_store.versions import RedisVersions
 from tests.support.redis_servers import shared_redis
 

@@ -18,7 +18,8 @@ from deploy.stack.kafka import free_port
 from deploy.stack.redis_program import redis_program
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support.certificates import Authority
 from tests.support.secured import USER
 from tests.support.system.deciding import Deciding

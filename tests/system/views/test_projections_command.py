@@ -14,7 +14,8 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.process import pool
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.transport import RedisTransport
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support.brokers import Kafka
 from tests.support.killing.processes import TIMEOUT, Deployment

@@ -16,7 +16,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.rebuild import Rebuild, RebuildResult, drop_leftovers
-from mnemolog.projections.redis_store.client import Link
+from mnemolog.projections.redis_store.link import Link
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.system.redis_deployment import Deployment, N, counted, story

@@ -18,8 +18,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 from tests.support.redis_servers import SLOTS, run_cluster, shared_cluster

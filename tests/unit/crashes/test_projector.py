@@ -12,7 +12,7 @@ from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.rebuild import Rebuild, drop_leftovers
 from mnemolog.projections.redis_store import client
-from mnemolog.projections.redis_store.client import Link
+from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.plan import name_release
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.redis_store.versions import RedisVersions

@@ -10,7 +10,8 @@ from mnemolog.projections.circuit_breaker import share_wait_budget
 from mnemolog.projections.qdrant_index.client import connect as connect_qdrant
 from mnemolog.projections.qdrant_index.client import translate_errors
 from mnemolog.projections.qdrant_index.guard import QdrantGuard
-from mnemolog.projections.redis_store.client import RedisTransport, connect
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.transport import RedisTransport
 from tests.support.store_story import story
 
 pytestmark = pytest.mark.unit
