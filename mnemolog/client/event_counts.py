@@ -20,7 +20,7 @@ class EventTally:
     """One call of `count_events`. Raises Invalid if `by` is neither a name nor a list of names."""
 
     def __init__(self, by: str | Sequence[str] | None, filters: Mapping[str, Any]) -> None:
-        names = [by] if isinstance(by, str) else by or []
+        names: Any = [by] if isinstance(by, str) else by or []
         if not isinstance(names, Sequence) or not all(isinstance(name, str) and name.isidentifier() for name in names):
             message = 'by: must be a name or a list of names, such as ["type", "day"]'
             raise Invalid(message)

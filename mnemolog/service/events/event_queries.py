@@ -50,7 +50,7 @@ class EncodedEvents(NamedTuple):
                 yield bytes(chunk)
                 chunk.clear()
             chunk += b"," + item if number else item
-        yield b"%b],%b" % (chunk, to_json({"next": self.next, "beyond_end": self.beyond_end})[1:])
+        yield b"%b],%b" % (bytes(chunk), to_json({"next": self.next, "beyond_end": self.beyond_end})[1:])
 
 
 class EventSelection(NamedTuple):
