@@ -151,7 +151,6 @@ def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, 
     tab.click("Apply 1 change")
     tab.see("Events withdrawn: 1")
     assert run.events() == [good]
-    (undo_id,) = (text.split()[-1] for text in tab.read("dialog code"))
     tab.click("Done")
     tab.see("An event, by an undo")
 
@@ -159,7 +158,12 @@ def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, 
     tab.see("1 event, 1 withdrawn")
     assert "written by bad-deploy" in tab.read(".turn")[1]
     assert "updated" not in tab.read(".turn")[1]
-    memory.undo(of=undo_id, user="rita").apply()
+
+    visit(tab, "log")
+    tab.click("An event, by an undo", "[role=row]")
+    tab.click("Reverse this undo…", "aside button")
+    tab.click("Apply 1 change")
+    tab.see("Events reinstated: 1")
     visit(tab, f"session/rita/{good.session_id}")
     tab.see("2 events")
 
@@ -227,6 +231,32 @@ def test_erasing_a_conversation_counts_what_it_has_now(tab, memory):
     tab.click("Erase it")
     tab.see("and 3 messages can no longer be read")
     assert memory.conversations(user="counts") == []
+
+
+def test_a_conversation_that_keeps_changing_is_never_erased_unseen(tab, memory):
+    talk = memory.conversation("home", user="chatty")
+    talk.add("user", "Hello")
+    visit(tab, "talk/chatty/assistant/home")
+    tab.click("Erase conversation…")
+    for count in range(1, 5):
+        tab.see(f"has {count} message")
+        talk.add("user", "Hello again")
+        tab.click("Erase it")
+    tab.see("has 5 messages")
+    assert len(talk.messages()) == 5
+
+
+def test_a_dialog_closes_when_the_session_has_ended(browser, house, memory):
+    memory.add("My PIN is 4821.", user="leaver")
+    tab = browser.tab(house.link())
+    tab.see("Sign out")
+    preview_forgetting(tab, "leaver", "4821")
+    tab.see("Erase 1 memory")
+    tab.eval("fetch('console/api/session', {method: 'DELETE', headers: {'x-console': '1'}}).then(() => 0)")
+    # The page may notice by itself. Otherwise it does when the button is pressed.
+    tab.until("(document.querySelector('dialog .danger')?.click(), document.body.innerText.includes('Sign in to'))")
+    assert "4821" not in tab.text()
+    tab.ask("Page.close")
 
 
 def test_a_busy_writer_cannot_prevent_a_users_erasure(tab, memory):

@@ -109,7 +109,7 @@ function freezeScreen() {
 
 /** Sign in again after a session has ended: at the identity provider if it was begun there, which usually asks nothing. */
 async function renewSession() {
-  const again = session.by === "issuer" && !document.querySelector("dialog[open]");
+  const again = session.by === "issuer";
   session.by = null;
   try {
     if (again) {
@@ -123,6 +123,7 @@ async function renewSession() {
 }
 
 async function requireSignIn(message, signOutUrl) {
+  closeDialog();
   leaveScreen();
   sessionChecked = 0;
   fill($("main"));
@@ -148,7 +149,6 @@ async function signOut() {
   await renewal; // Its response would set the cookie again.
   const left = await request("session", { method: "DELETE", signal: null });
   session.by = null;
-  closeDialog();
   history.replaceState(null, "", "#/people");
   await requireSignIn("", left?.out);
 }

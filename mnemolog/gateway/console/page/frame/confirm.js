@@ -15,7 +15,7 @@ import { createRestarter, wait } from "./scope.js";
 
 const ARMING_PAUSE = 600;
 const RETRY_PAUSE = 700;
-/** After this many changes in a row, the user may go ahead. Otherwise a busy writer could prevent an erasure. */
+/** An action that `coversAll` may go ahead after this many changes in a row. Otherwise a busy writer could prevent it. */
 const MOST_CHANGES = 2;
 const CHANGED = "The data has changed since the preview, so nothing was applied. This is the new plan.";
 const STOPPED = "The data has changed since the preview, so the server has stopped. This is the new plan.";
@@ -32,7 +32,8 @@ export const renderWarnings = (warnings = []) =>
  * - `render(plan, controls)`. A choice calls `controls.replan` if the plan depends on it, or else `controls.update`;
  * - `label(plan)` and `isReady(plan)`, for the button;
  * - `identify(plan)`, optionally, which returns the part of a plan that must not change;
- * - `apply(plan, current)`, which also shows the result. The two plans differ only if the user has chosen to go ahead;
+ * - `apply(plan)`, which also shows the result;
+ * - `coversAll`, if it erases everything about its subject, whatever the plan lists;
  * - `recover(plan, current)`, optionally, for when the response to `apply` was lost. If the current plan, which is null
  *   if its subject is gone, shows that the action was carried out, it shows the result and returns true;
  * - `isTyped`, if the user confirms by typing, so that the first plan needs no pause.
@@ -47,6 +48,7 @@ export function confirmPlan(dialog, action, firstPlan = null) {
   let plan = null;
   let isArmed = false;
   let changeCount = 0;
+  const goesAhead = () => Boolean(action.coversAll) && changeCount >= MOST_CHANGES && action.isReady(plan);
 
   function update() {
     button.textContent = plan ? action.label(plan) : "";
@@ -67,7 +69,7 @@ export function confirmPlan(dialog, action, firstPlan = null) {
     const final = isFinal && h("p.quiet.small", "This cannot be undone.");
     keepPlace(area, () => fill(area, renderWarnings(plan.warnings), action.render(plan, { replan, update, confirm }), final));
     if (!notice) changeCount = 0;
-    fill(status, notice && h("p.note.then", { role: "alert" }, notice, changeCount === MOST_CHANGES && KEEPS_CHANGING));
+    fill(status, notice && h("p.note.then", { role: "alert" }, notice, goesAhead() && KEEPS_CHANGING));
     update();
     if (notice || !action.isTyped) await wait(ARMING_PAUSE, signal);
     isArmed = true;
@@ -106,14 +108,14 @@ export function confirmPlan(dialog, action, firstPlan = null) {
           throw error;
         });
         if (isSent && action.recover?.(plan, current)) return;
-        if (current && !isSame(plan, current) && changeCount < MOST_CHANGES) {
+        if (current && !isSame(plan, current) && !goesAhead()) {
           changeCount += 1;
           const notice = isSent ? "The response was lost, and this is what remains to be done." : CHANGED;
           await show(current, signal, notice);
           return;
         }
         isSent = true;
-        await action.apply(plan, current ?? plan);
+        await action.apply(plan);
         return;
       } catch (error) {
         if (!isTransient(error)) {

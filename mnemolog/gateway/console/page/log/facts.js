@@ -5,7 +5,7 @@ import { renderDiff } from "../frame/diff.js";
 import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
 import { describeCounts, formatActor, formatTime, plural } from "../frame/format.js";
 import { hasRight, isAuditorOnly, makeLink, mayChange, showPane } from "../frame/frame.js";
-import { undoWriter } from "../memories/undo.js";
+import { reverseUndo, undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
 
 /** The invisible text of a message that has only tool calls or media. */
@@ -135,12 +135,14 @@ function linkToSession(entry, id) {
   return link;
 }
 
-function renderTools({ what, stream, time, actor, invokerID: user, agentID: agent }) {
+function renderTools({ what, stream, time, actor, fields, invokerID: user, agentID: agent }) {
   const place = { at: Date.parse(time), id: what.startsWith("memory") ? stream.split("/").at(-1) : null };
   const mayUndo = (agent || what === "event-appended") && actor && mayChange() && hasRight("program");
+  const undo = what === "event-updated" && fields?.withdrawn && fields.undo;
   const tools = [
     agent && h("a.button", { href: makeLink(["person", user, agent], place) }, "Memories at that time"),
     mayUndo && h("button", { onclick: () => undoWriter({ user, agent }, actor, time) }, "Undo…"),
+    undo && mayChange() && hasRight("program") && h("button", { onclick: () => reverseUndo(undo) }, "Reverse this undo…"),
   ];
   return tools.some(Boolean) && h("div.tools", tools);
 }

@@ -214,10 +214,10 @@ export function eraseConversation({ user, agent }, { name, title }) {
     ],
     label: () => "Erase it",
     isReady: ({ held }) => !held,
-    async apply(_, current) {
+    async apply(plan) {
       const path = `conversations/${encodeURIComponent(name)}`;
       await request(path, { method: "DELETE", query: { user, agent }, signal: null }).catch(ignoreMissing);
-      showErased(dialog, countItems(current.items));
+      showErased(dialog, countItems(plan.items));
     },
     recover(plan, current) {
       if (!current) showErased(dialog, countItems(plan.items));

@@ -41,6 +41,10 @@ export function renderUndoVersion({ user }, memory, { version, changes }) {
   return h("button.link", { onclick: () => confirmUndo(openDialog(`Undo version ${version}`), selection) }, label);
 }
 
+export function reverseUndo(undo) {
+  confirmUndo(openDialog("Reverse this undo"), { of: undo });
+}
+
 export function undoConversation({ user, agent }, conversation) {
   choosePeriod(
     "Undo this conversation",
@@ -178,7 +182,7 @@ function confirmUndo(dialog, selection, firstPlan = null) {
     label: ({ changes }) => `Apply ${plural(changes.length, "change")}`,
     isReady: ({ changes }) => changes.length > 0,
     identify: ({ digest }) => digest,
-    apply: async (_, { digest }) =>
+    apply: async ({ digest }) =>
       report(await request("undo", { method: "POST", body: { ...makeRequest(), expected: digest }, signal: null })),
     recover(plan, current) {
       const isDone = current?.changes.length === 0;
