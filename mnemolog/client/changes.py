@@ -61,7 +61,7 @@ class _ChangePage(NamedTuple):
 class Follower:
     """Keeps a reader's position in the feed, and decides when to send the next request."""
 
-    def __init__(self, after: str, what: str | Iterable[str] | None, *, follow: bool, **filters: Any) -> None:
+    def __init__(self, after: object, what: str | Iterable[str] | None, *, follow: bool, **filters: Any) -> None:
         """Raises Invalid."""
         if not isinstance(after, str):
             message = f'after: must be "start", "now" or the `cursor` of a change, not {type(after).__name__}'
@@ -102,7 +102,7 @@ def _format_kinds(what: object) -> str | None:
     if not kinds or not all(kind and isinstance(kind, str) for kind in kinds):
         message = 'what: must be a kind of change or a list of them, such as ["event-appended", "event-updated"]'
         raise Invalid(message)
-    return ",".join(kinds)
+    return ",".join(map(str, kinds))
 
 
 def _read_page(body: Mapping[str, Any]) -> _ChangePage:

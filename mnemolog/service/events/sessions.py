@@ -112,7 +112,13 @@ class Sessions(UseCases):
             return await self._read_events_again(ctx, ref, accepted)
         return [
             EventRow(
-                sequence=sequence, body=event.body, type=event.type, emitter=dump_given(event.emitter), created=time
+                sequence=sequence,
+                body=event.body,
+                type=event.type,
+                emitter=dump_given(event.emitter),
+                created=time,
+                writer=ctx.principal.actor,
+                stored=time,
             )
             for event, (sequence, time) in zip(events, _list_written_events(accepted), strict=True)
         ]

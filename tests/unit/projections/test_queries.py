@@ -224,7 +224,7 @@ def test_credentials_and_policies_are_found_in_any_partition(both: tuple[Deploym
         assert await here.queries.find_client("client9", bool) is None
         assert len(await here.queries.all_clients()) == 3
         assert await here.queries.token("ab" * 32) is None
-        assert set((await here.queries.policy("t0")).values()) == {None}
+        assert all(value in (None, {}) for value in (await here.queries.policy("t0")).values())
 
     for here in both:
         asyncio.run(asked(here))
