@@ -168,6 +168,18 @@ def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, 
     tab.see("2 events")
 
 
+def test_the_events_of_a_user_who_has_only_sessions_are_undone_from_the_users_page(tab, house, memory):
+    with Memory(house.server.url, token=house.token(name="scorer")) as scorer:
+        scorer.session("run", user="olga").add("scored")
+    visit(tab, "person/olga")
+    tab.click("Undo…")
+    tab.click("Preview")
+    tab.see("Written by scorer about olga.")
+    tab.click("Apply 1 change")
+    tab.see("Events withdrawn: 1")
+    assert memory.events(user="olga") == []
+
+
 def test_an_undo_is_planned_again_when_a_tick_changes(tab, memory, model):
     learned = "Wants the refund sent quickly and safely by pigeon."
     _, talk = plant_account(memory, "ticks", "6666, by pigeon")

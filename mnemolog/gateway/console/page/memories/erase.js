@@ -207,7 +207,8 @@ export function eraseConversation({ user, agent }, { name, title }) {
       h(
         "p",
         userText(title || name),
-        ` has ${describeCounts({ messages: countItems(items).messages })}. What was learned from them goes, too.`,
+        ` has ${describeCounts({ messages: countItems(items).messages })}. `,
+        countItems(items).memories ? "What was learned from them goes, too." : "No memory goes with them.",
       ),
       renderItems(items.filter(({ kind }) => kind === "memory")),
       renderHold(held),
@@ -258,6 +259,7 @@ function confirmMatches(dialog, selection, firstPlan) {
     return [
       h("p", listAll(plan).length ? "Nothing has changed yet. What you untick stays." : nothing),
       renderByKind(plan.items),
+      countItems(plan.items).messages > 0 && h("p.quiet.small", "A conversation goes with its last message."),
       renderBoxes("Other spellings and doubtful matches, which stay unless ticked", plan.possible),
       renderHold(plan.held),
     ];

@@ -53,13 +53,17 @@ export function undoConversation({ user, agent }, conversation) {
   );
 }
 
+/** Ask whose writes about a user to undo. The user's history lists no events, so their writers are asked for. */
+export async function undoAboutUser(owner) {
+  const { items } = await request("events/count", { query: { user: owner.user, by: "writer" } });
+  const entries = [...items.map(({ writer }) => ({ actor: writer })), ...(owner.entries ?? [])];
+  if (owner.agent ? owner.entries?.length : entries.length) undoWriter({ ...owner, entries });
+  else showToast(owner.agent ? "The history is still loading" : "There is nothing to undo");
+}
+
 /** Ask whose writes to undo, by default those of the owner's last author. */
 export function undoWriter({ user, agent, person, entries = [] }, writer = null, since = null) {
   const actors = [...new Set([writer, ...entries.map(({ actor }) => actor).reverse()])].filter(Boolean);
-  if (!actors.length) {
-    showToast("The history is still loading");
-    return;
-  }
   const author = h(
     "select",
     actors.map((actor) => h("option", { value: actor }, formatActor(actor, person))),
@@ -142,6 +146,7 @@ function confirmUndo(dialog, selection, firstPlan = null) {
           ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
           : "There is nothing to undo.",
       ),
+      selection.writer && renderSelection(selection),
       selection.user === SHARED && !selection.of && renderReach(plan.answers),
       renderCalls(plan.actions),
       renderChanges(plan.changes.filter(({ echo }) => !echo)),
@@ -192,6 +197,12 @@ function confirmUndo(dialog, selection, firstPlan = null) {
   };
   expandedLists.clear();
   confirmPlan(dialog, action, firstPlan);
+}
+
+function renderSelection({ writer, user, agent, since, until }) {
+  const period = [since && ` from ${formatMoment(since)}`, until && ` until ${formatMoment(until)}`];
+  const about = [user ? userText(user) : "everybody", agent && [", agent ", userText(agent)]];
+  return h("p.quiet", "Written by ", userText(formatActor(writer)), " about ", about, period, ".");
 }
 
 function renderChanges(changes, isDone = false) {

@@ -24,7 +24,7 @@ import { addMemory } from "../memories/edit.js";
 import { forgetMatches } from "../memories/erase.js";
 import { SHARED } from "../memories/labels.js";
 import { renderMemories, renderRetired } from "../memories/list.js";
-import { undoWriter } from "../memories/undo.js";
+import { undoAboutUser } from "../memories/undo.js";
 import { erasePerson } from "./erase.js";
 import { loadHistory, loadOwner, loadReads, personPath, selectEntries, selectState } from "./owner.js";
 import { showUnknownPerson, watchOwner } from "./watching.js";
@@ -137,6 +137,7 @@ function renderTitle(owner, news) {
   const agents = [...new Set([...person.agents.map((one) => one.agent), agent])];
   const options = agents.map((name) => h("option", { selected: name === agent }, name));
   const onchange = (event) => navigate(["person", user, agents[event.target.selectedIndex], ...route.path.slice(3)]);
+  const undo = () => undoAboutUser(owner).catch((error) => showToast(error.message));
   const exportPerson = () =>
     request(`${personPath(user)}/export`).then(
       (copy) => downloadJson(`${user}.json`, copy),
@@ -153,7 +154,7 @@ function renderTitle(owner, news) {
       "div.tools",
       agent && renderTrialButton(owner),
       mayAdd() && h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
-      agent && mayChange() && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
+      mayChange() && hasRight("auditor") && h("button.little", { onclick: undo }, "Undo…"),
       mayChange() && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
       h("button.little", { onclick: exportPerson }, "Export"),
       mayChange() && hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
