@@ -166,7 +166,7 @@ def test_the_async_client_publishes_and_queries_a_batch(server, user):
     assert [event.sequence for event in asyncio.run(publish_and_query())] == [1, 2]
 
 
-@pytest.mark.parametrize("name", ["writer", "eventType", "from", "body"])
+@pytest.mark.parametrize("name", ["author", "eventType", "from", "body"])
 def test_the_event_query_rejects_an_unknown_filter(server, name):
     assert f"{name}: there is no such parameter" in server.http.get("/events", params={name: "x"}).text
 

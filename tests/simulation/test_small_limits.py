@@ -27,6 +27,7 @@ NEED_REAL_LIMITS = (
     "tests/unit/workers/retention/test_eraser.py::test_one_range_is_proposed",
     "tests/unit/workers/retention/test_eraser.py::test_the_fact_budget",
     "tests/unit/workers/retention/test_eraser.py::test_at_most_twenty",
+    "tests/unit/workers/retention/test_event_rules.py::test_a_session_needs_one_erasure",
     "tests/unit/audit/past/test_revoked_downloads.py::test_the_credential_is_looked_up_at_most_once",
     "tests/unit/audit/test_erased_meanwhile.py::test_an_audit_raises_unavailable_if_the_log_changes_during_every",
 )

@@ -65,7 +65,7 @@ def token(server):
 @contextmanager
 def begin_download(server, path, headers):
     """Yield a response whose body has not been read. A small receive buffer makes the server wait for the reader."""
-    with closing(http.client.HTTPConnection("127.0.0.1")) as connection:
+    with closing(http.client.HTTPConnection(urlsplit(server.url).netloc)) as connection:
         connection.sock = socket.socket()
         connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
         connection.sock.settimeout(90)
