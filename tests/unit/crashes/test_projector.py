@@ -11,7 +11,7 @@ from mnemolog.domain.values.records import CONTROL_KEY, Position
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.rebuild import Rebuild, drop_leftovers
-from mnemolog.projections.redis_store import client
+from mnemolog.projections.redis_store import client, transport
 from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.plan import name_release
 from mnemolog.projections.redis_store.store import RedisStore
@@ -204,7 +204,7 @@ def test_guarantee_7_a_version_that_is_partly_dropped_is_found_and_dropped_later
 
     async def scan_one_by_one(*arguments):
         for key in sorted(
-            [key async for page in client.scan_for_deletion(*arguments) for key in page], reverse=reverse
+            [key async for page in transport.scan_for_deletion(*arguments) for key in page], reverse=reverse
         ):
             yield [key]
 
