@@ -12,9 +12,9 @@ from collections import defaultdict
 from mnemolog.audit.log_reader import pages
 from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonHeld, PersonIn, list_hold_slots
 from mnemolog.domain.codec import Encode, Envelope, decode_fact, encode_command
+from mnemolog.domain.idempotency import RETENTION_ACTOR
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.ids import command_id, partition_of
-from mnemolog.service.erasure.holds import ACTOR
 
 
 async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_command) -> int:
@@ -38,8 +38,8 @@ async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_c
     for (tenant, user), (stream, reason) in holds.items():
         for slot in set(list_hold_slots(tenant, partitions)) - held_slots[tenant, user]:
             command = HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason),))
-            identifier = command_id(tenant, ACTOR, f"{stream} in {slot}")
-            envelope = Envelope(identifier, tenant, ACTOR, slot, secrets.token_bytes(32), command)
+            identifier = command_id(tenant, RETENTION_ACTOR, f"{stream} in {slot}")
+            envelope = Envelope(identifier, tenant, RETENTION_ACTOR, slot, secrets.token_bytes(32), command)
             commands[partition_of(slot, partitions)].append(encode(envelope))
 
     for partition, records in commands.items():
