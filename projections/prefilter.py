@@ -135,7 +135,7 @@ def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
 
 
 def _compile_all(clues: Iterable[_Clue]) -> Prefilter:
-    """Return a test for all clues. Like the other tests, it avoids generators, which would double the cost of a row."""
+    """Return a test for all clues. Most rows fail the first, so it runs without a generator, which doubles the cost."""
     first, *others = map(_compile, clues)
 
     def has_all(stored: bytes) -> bool:

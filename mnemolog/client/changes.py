@@ -25,7 +25,7 @@ _RECONNECT_SECONDS = 2.0
 class Change:
     """A change to one item, as returned by `Memory.changes`.
 
-    - `cursor` is the `after` that continues behind this change. Save it together with your copy.
+    - `cursor` marks the position after this change. Save it together with your copy, and pass it as `after`.
     - `what` names the change, such as `event-appended`, `memory-updated`, `session-deleted` or `erased`.
     - `kind` and `id` identify the item, such as a `memory`, `message`, `session` or `space`. For an `event`, `id` is
       its `session_id`, and `sequence` is its number.
