@@ -1,6 +1,7 @@
 """A user's decision about a learned memory persists, whatever happens to that memory and its neighbours."""
 
 import asyncio
+import json
 import uuid
 
 import pytest
@@ -174,6 +175,28 @@ def test_a_contexts_filter_also_applies_to_the_sources_of_a_memory(person):
     assert entry.metadata == {}
     assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}})
     assert HOME in recall(person, where={"channel": {"$ne": "shop"}})
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "where"),
+    [
+        ({"private": False}, {"private": True}, {"private": False}),
+        ({"level": 1}, {"level": 5}, {"level": {"$lte": 2}}),
+        ({"audience": "public"}, None, {"audience": "public"}),
+    ],
+)
+def test_a_memory_of_two_messages_passes_a_contexts_filter_only_if_both_do(tmp_path, first, second, where):
+    note = "The user has cancer in Bergen."
+    with models.serving() as model, Memory(tmp_path, model="hashing", extract_url=model.url, extract_model="m") as both:
+        model.says = lambda request: models.said(request, json.dumps({"memories": [note]}))
+        for user, metadata in {"ann": second, "bob": first}.items():
+            chat = both.conversation("health", user=user)
+            chat.add("user", "I visit Bergen.", metadata=first)
+            chat.add("user", "I have cancer.", metadata=metadata)
+            assert [entry.text for entry in chat.learn().added] == [note]
+
+        assert note in both.context("Bergen", user="bob", where=where, threshold=0).text
+        assert "cancer" not in both.context("Bergen", user="ann", where=where, threshold=0).text
 
 
 def test_filtering_on_metadata_that_learning_does_not_copy_warns_once(person, caplog):
