@@ -201,9 +201,12 @@ class Events(UseCases):
         """Send a deletion, and return whether this call or its first attempt found the target.
 
         The command id is derived from the `names` that the caller gave for the target. A reused id therefore means a
-        retry, even if those names now refer to another session or to none.
+        retry, even if those names now refer to another session or to none. The names include the user, so the key
+        needs no scope, and the id is the same as in earlier releases.
         """
-        (result,) = await self.ports.bus.send_many(ctx, [command], parts=[canonical_json.text(list(names))])
+        bus = self.ports.bus
+        identifier = bus.make_id(ctx.unscope_key(), canonical_json.text(list(names)))
+        (result,) = await bus.send_envelopes(ctx, [bus.make_envelope(ctx, identifier, command)])
         if not isinstance(result, Rejected) or result.reason is Reason.KEY_REUSED:
             return True
         if result.reason is Reason.NOT_FOUND:

@@ -4,6 +4,7 @@ import uuid
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.service import publishing
 from mnemolog.service.context import Context
@@ -128,6 +129,19 @@ def test_guarantee_3_a_write_through_an_earlier_release_is_recognised(send, monk
         expect(send("POST", *write("ann"), **KEY))
     expect(send("POST", *write("ann"), **KEY))
     assert count_stored(send, "ann") == 1
+
+
+def test_guarantee_3_a_session_deleted_through_an_earlier_release_is_not_deleted_again(tmp_path, monkeypatch):
+    with Memory(tmp_path, model="hashing") as memory:
+        session = memory.session("order", user="ann")
+        session.add("old")
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Context, "scope_key", lambda *_: None)
+            session.delete(idempotency_key="1")
+        session.add("new")
+
+        session.delete(idempotency_key="1")
+        assert [event.type for event in session.events()] == ["new"]
 
 
 @pytest.mark.parametrize("source", ["shop", "mnemolog-publisher"])
