@@ -105,7 +105,7 @@ class StepWriter:
             # Find the first key part that has no stored result. If it was already used, that result was erased.
             parts = (_make_key_part("tool", nth, [call.id or call.name]) for nth in count())
             part = next(
-                part for part in parts if self._ports.bus.make_id(extend_key(self._ctx, part)) not in command_ids
+                part for part in parts if command_ids.isdisjoint(self._ports.bus.list_ids(extend_key(self._ctx, part)))
             )
             if not await self._replies.is_key_spent(part):
                 unfinished.append(call)
@@ -182,10 +182,10 @@ class StepWriter:
         if step is None:
             return False
 
-        answer_command = self._ports.bus.make_id(extend_key(self._ctx, answer_part))
+        answer_commands = self._ports.bus.list_ids(extend_key(self._ctx, answer_part))
         async with aclosing(pairs.iterate_before(self._ports, self._ctx.tenant, step)) as earlier_rows:
             async for row in earlier_rows:
-                if row.get("command") == answer_command:
+                if row.get("command") in answer_commands:
                     return True
                 # Stop at the question or the turn's last live call, since the turn was still open then.
                 is_own_call = row.get("question") == step["question"] and row["role"] == "ASSISTANT" and is_step(row)
@@ -219,8 +219,8 @@ class StepWriter:
 
         for nth in count():
             keyed_ctx = extend_key(self._ctx, _make_key_part(messages[0].role, nth, call_keys))
-            command_id = self._ports.bus.make_id(keyed_ctx)
-            if rows := [row for row in steps if row.get("command") == command_id]:
+            command_ids = self._ports.bus.list_ids(keyed_ctx)
+            if rows := [row for row in steps if row.get("command") in command_ids]:
                 stored = [_describe_step(row["content"], parse_metadata(row["metadata"])) for row in rows]
                 if rows[0]["id"] not in done_ids and all(step in expected for step in stored):
                     break  # This is a retry.

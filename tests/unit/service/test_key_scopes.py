@@ -131,6 +131,40 @@ def test_guarantee_3_a_write_through_an_earlier_release_is_recognised(send, monk
     assert count_stored(send, "ann") == 1
 
 
+def finish_turn(chat, _old_answer, text):
+    chat.begin_turn("And now?", idempotency_key="1").finish(text)
+
+
+def call_tool(chat, _old_answer, _text):
+    turn = chat.begin_turn("Pay.", idempotency_key="1")
+    call = {"id": "call-1", "type": "function", "function": {"name": "pay", "arguments": "{}"}}
+    turn.finish({"role": "assistant", "content": None, "tool_calls": [call]})
+    chat.add_results(turn, {"call-1": "paid"})
+
+
+def regenerate_answer(chat, old_answer, text):
+    chat.regenerate(old_answer.id, idempotency_key="1").run(lambda _: text)
+
+
+def regenerate_question(chat, old_answer, text):
+    chat.regenerate(old_answer.question, idempotency_key="1").run(lambda _: text)
+
+
+@pytest.mark.parametrize("attempt", [finish_turn, call_tool, regenerate_answer, regenerate_question])
+def test_guarantee_3_a_turn_through_an_earlier_release_is_not_stored_again(tmp_path, monkeypatch, attempt):
+    with Memory(tmp_path, model="hashing") as memory:
+        chat = memory.conversation("chat", user="ann")
+        old_answer = chat.begin_turn("Hello").finish("Hi")
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Context, "scope_key", lambda *_: None)
+            attempt(chat, old_answer, "The first answer.")
+        stored = chat.messages()
+        memory.add("Ann pays by card.", user="ann", pinned=True)  # The retry gets another prompt.
+
+        attempt(chat, old_answer, "Another answer.")
+        assert chat.messages() == stored
+
+
 def test_guarantee_3_a_session_deleted_through_an_earlier_release_is_not_deleted_again(tmp_path, monkeypatch):
     with Memory(tmp_path, model="hashing") as memory:
         session = memory.session("order", user="ann")
