@@ -112,6 +112,16 @@ def test_a_plan_finds_the_events_that_a_query_with_the_same_condition_finds(me):
         assert list_ids(me.plan_erasure(where={key: 4821}).items) == identify(leaked)
 
 
+def test_a_plan_spares_an_event_that_no_longer_meets_its_condition(me):
+    session = me.session("run")
+    session.add("document", {"status": "draft"})
+    final = session.update(0, body={"status": "final"})
+
+    plan = me.plan_erasure(where={"status": "draft"})
+    assert [(item.id, item.reason) for item in plan.possible] == [(*identify(final), "earlier-version")]
+    assert (plan.apply().events, me.events()) == (0, [final])
+
+
 def test_a_plan_spares_what_was_left_out_or_added_later_or_reuses_the_name(me):
     first, second = me.session("first"), me.session("second")
     kept = first.add("tried", {"password": "hunter2"})

@@ -183,9 +183,11 @@ def test_a_contexts_filter_also_applies_to_the_sources_of_a_memory(person):
         ({"private": False}, {"private": True}, {"private": False}),
         ({"level": 1}, {"level": 5}, {"level": {"$lte": 2}}),
         ({"audience": "public"}, None, {"audience": "public"}),
+        ({"acl": {"private": False}}, {"acl": {"private": True}}, {"acl.private": {"$ne": True}}),
+        ({"acl.teams": ["a", "b"]}, {"acl.teams": ["b"]}, {"$or": [{"acl.teams": "a"}, {"open": True}]}),
     ],
 )
-def test_a_memory_of_two_messages_passes_a_contexts_filter_only_if_both_do(tmp_path, first, second, where):
+def test_a_memory_of_two_messages_passes_a_filter_only_if_both_do(tmp_path, first, second, where):
     note = "The user has cancer in Bergen."
     with models.serving() as model, Memory(tmp_path, model="hashing", extract_url=model.url, extract_model="m") as both:
         model.says = lambda request: models.said(request, json.dumps({"memories": [note]}))
@@ -195,8 +197,28 @@ def test_a_memory_of_two_messages_passes_a_contexts_filter_only_if_both_do(tmp_p
             chat.add("user", "I have cancer.", metadata=metadata)
             assert [entry.text for entry in chat.learn().added] == [note]
 
-        assert note in both.context("Bergen", user="bob", where=where, threshold=0).text
-        assert "cancer" not in both.context("Bergen", user="ann", where=where, threshold=0).text
+        def find(user):
+            context = both.context("Bergen", user=user, where=where, threshold=0)
+            found = [*both.list(user=user, where=where), *both.search("Bergen", user=user, where=where)]
+            return note in context.text, len(found)
+
+        assert (find("bob"), find("ann")) == ((True, 2), (False, 0))
+        (mixed,) = both.list(user="ann")
+        both.update(mixed.id, metadata=mixed.metadata | {"checked": True})
+        assert find("ann") == (False, 0)
+
+
+def test_a_memory_of_two_messages_is_found_by_what_both_have_and_erased_by_what_either_had(tmp_path):
+    with models.serving() as model, Memory(tmp_path, model="hashing", extract_url=model.url, extract_model="m") as both:
+        model.says = lambda request: models.said(request, json.dumps({"memories": ["The user has cancer in Bergen."]}))
+        chat = both.conversation("health", user="ann")
+        chat.add("user", "I visit Bergen.", metadata={"tags": ["a", "b"], "level": 1})
+        chat.add("user", "I have cancer.", metadata={"tags": ["a"], "level": 5})
+        (learned,) = chat.learn().added
+        copy = both.add(learned.text, user="bob", metadata=learned.metadata)  # It has no messages, as after expiry.
+
+        assert both.list(user="bob", where={"tags": "a", "level": {"$lte": 5}}) == [copy]
+        assert [item.id for item in both.plan_erasure(user="bob", where={"level": 5}).items] == [copy.id]
 
 
 def test_filtering_on_metadata_that_learning_does_not_copy_warns_once(person, caplog):
