@@ -19,6 +19,7 @@ pytestmark = pytest.mark.unit
 EVENT = MemoryEvent(user="ann", text="Likes tea.")
 COMMAND = prepare_event(EVENT, None, "", "")
 TRACE = f"00-{'1' * 32}-{'2' * 16}-01"
+REAL_CLIENT = over_kafka._Client  # The fixture `clients` replaces it.
 
 
 class Delivery(Future):
@@ -314,3 +315,10 @@ def test_if_two_sends_connect_at_once_after_a_fork_the_loser_is_closed(monkeypat
         (0, True),
         (2, False),
     ]
+
+
+def test_a_client_that_failed_to_start_is_collected_without_an_error():
+    client = REAL_CLIENT.__new__(REAL_CLIENT)
+    with pytest.raises(errors.KafkaTimeoutError):
+        client.__init__(kafka_client=Mock(side_effect=errors.KafkaTimeoutError))
+    client.__del__()
