@@ -9,9 +9,11 @@ import pytest
 from mnemolog.domain.ports.queries import EventFilter
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.context import Context, Principal
 from mnemolog.service.erasure.person import ErasablePeople
+from mnemolog.service.errors import ServiceError
 from tests.support.gateway_fakes import Server, World, client_row
-from tests.support.sample_commands import add_event, add_memory
+from tests.support.sample_commands import add_event, add_memory, put_memory
 from tests.support.town import Town
 
 pytestmark = pytest.mark.unit
@@ -112,3 +114,22 @@ def test_backlog_events_are_erased_and_newer_events_are_kept_in_either_order(ope
     (session,) = asyncio.run(queries.named_sessions("acme", "ida"))
     (event,) = asyncio.run(queries.events("acme", session["id"], EventFilter())).items
     assert (session["deduplication_key"], event["sequence"]) == ("order", newer)
+
+
+def test_a_batch_of_keyed_memories_checks_for_backlogs_with_one_read_per_user(monkeypatch):
+    town, world = Town(), World()
+    bus = CommandBus(propose_each(town.submit), secrets.token_bytes)
+    people = ErasablePeople(bus, town.store, 2, HeldUpInbox(town))
+    world.clients_by_id = {"planner": [client_row()]}
+    server = Server(world, None, people=people, command_ends=town.command_ends)
+    assert not server.sap("DELETE", "/people/ida").json()["done"]
+
+    ctx = Context(Principal("acme", "client/planner"))
+    others = [put_memory("k", agent=agent, invoker=f"user-{n}") for n in range(10) for agent in ("bot", "coach")]
+    page = AsyncMock(wraps=town.store.page)
+    monkeypatch.setattr(town.store, "page", page)
+    asyncio.run(people.protect_keys(ctx, others))
+    assert page.await_count == 10 + 1  # The last one is for the whole tenant.
+
+    with pytest.raises(ServiceError, match="still has to remove this user's events"):
+        asyncio.run(people.protect_keys(ctx, [*others, put_memory("k", invoker="ida")]))
