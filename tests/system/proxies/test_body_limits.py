@@ -63,7 +63,8 @@ def publish_events(proxy, count):
     return sizes
 
 
-def test_a_publishers_batches_pass(proxy):
+def test_a_publishers_batches_pass(proxy, monkeypatch):
+    monkeypatch.setattr(over_http, "USUAL_DELAY", 0)  # Batches are largest when each event is sent with its time.
     assert 0.99 * MIB < max(publish_events(proxy, 5_000)) <= MIB
 
 
