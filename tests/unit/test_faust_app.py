@@ -46,3 +46,15 @@ asyncio.run(main())
 def test_faust_patches_affect_only_this_app_and_commits_never_skip_unfinished_records(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, text=True)
     assert output.split() == ["read_committed", "read_uncommitted", "True", "None", "None", "93", "503"]
+
+
+def test_the_topic_prefix_defaults_to_the_variable(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", "staging.")
+    program = """
+from mnemolog.faust_app import create_app
+
+for options in ({}, {"topic_prefix": ""}):
+    print(*create_app("ours", "127.0.0.1:1", **options)[1].topics)
+"""
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
+    assert output.split() == ["staging.memory.facts", "memory.facts"]
