@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 
 _LIST = """\
+- In embedded mode, one core stores {stored:,.0f} events per second in batches, searches {searched:,.0f} per second for
+  a trace id, and replays {replayed:,.0f} per second from the change feed.
 - Given about 1,000 tokens recalled by mnemolog, a model answered {right:.0%} of held-out LoCoMo questions correctly,
   compared with {peer_right:.0%} using LanceDB's hybrid search (one run, release 0.6.0). The results are model-labelled
   by a [lenient judge](docs/reference/measurements.md#answers), so don't compare them with other published scores.
@@ -21,6 +23,9 @@ def render_list(docs: Path) -> str:
     """Return the list of headline figures."""
     page = docs / "reference/measurements.md"
     return _LIST.format(
+        stored=read_figure(page, "Appending 590 events", "Rate"),
+        searched=read_figure(page, "`where` on a trace id", "Rate"),
+        replayed=read_figure(page, "Replaying 10,000 events", "Rate"),
         right=read_figure(page, "mnemolog's default context", "LoCoMo"),
         peer_right=read_figure(page, "LanceDB's hybrid search", "LoCoMo"),
         kafka_ms=read_figure(page, "ms until readable", "10/s"),
