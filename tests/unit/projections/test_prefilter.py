@@ -114,6 +114,15 @@ def test_what_a_prefilter_requires(where, match, other):
         assert not any(map(prefilter, encode(event | {"body": other})))
 
 
+@pytest.mark.parametrize("how", ["$contains", "$icontains"])
+@pytest.mark.parametrize("escape", [r"\"", r"\\", r"\/", r"\b", r"\f", r"\n", r"\r", r"\t", r"\u0061"])
+def test_every_escape_in_embedded_json_passes(how, escape):
+    stored = f'"left{escape}right"'
+    condition, event = parse({"body": {how: json.loads(stored)}}, FIELDS), {"body": {"call": stored}, "type": "t"}
+    assert condition.holds(event)
+    assert all(map(build_prefilter(condition, STORED), encode(event)))
+
+
 def test_json_escapes_and_case_folding_leave_each_other_alone():
     plain = "".join(chr(code) for code in range(0x20, sys.maxunicode + 1) if not 0xD800 <= code <= 0xDFFF)
     plain = plain.translate(dict.fromkeys(map(ord, '"/\\')))

@@ -35,6 +35,7 @@ EXACT = (
     "1e23",
 )
 INEXACT = (LONG, "12345678901234567.89", "9007199254740993.0", "1e-400", "-1e999", "7e-324", "0." + "3" * 900)
+INEXACT += tuple(number.upper() for number in INEXACT if "e" in number)
 EVENT = {"user": "ann", "session": "run", "type": "paid", "body": {"results": ["NUMBER"]}}
 CLOUD_EVENT = {"specversion": "1.0", "id": "1", "source": "shop", "type": "events.add.v1"}
 

@@ -59,6 +59,14 @@ def test_an_agents_token_can_retry_a_deletion(connect):
     ] * 2
 
 
+@pytest.mark.parametrize("agents", [("judge", "clerk"), ("clerk", "judge"), ("judge", "clerk", "judge")])
+def test_an_agents_token_stores_nothing_of_a_batch_that_includes_another_agent(connect, agents):
+    judge = connect(None, "program", agent="judge")
+    events = [{"type": "said", "agent": agent} for agent in agents]
+    assert judge("POST", "/events/batch", {"user": "ann", "session": "case", "events": events}).status_code == 403
+    assert expect(judge("GET", "/events"))["items"] == []
+
+
 def test_an_agents_token_erases_nothing_of_a_plan_that_includes_another_agent(connect):
     program, judge = connect(), connect(None, "program", agent="judge")
     message = {"user": "ann", "agent": "judge", "messages": [{"role": "user", "text": "Aisle, please."}]}

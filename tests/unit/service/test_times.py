@@ -244,6 +244,16 @@ def test_a_date_in_python_is_the_local_day(memory, zone):
 
 
 @pytest.mark.usefixtures("in_berlin")
+def test_an_undos_period_for_answers_includes_its_last_day(memory):
+    entry = memory.add("The account is 6666.", user="uma")
+    chat = memory.conversation("refund", user="uma")
+    answer = chat.add("assistant", "It goes to the account 6666.", given=[entry])
+    day = answer.created.astimezone().date()
+    memory.undo(memory=entry.id, version=1, user="uma", answers_since=day, answers_until=day).apply()
+    assert memory.get_message(answer.id).withdrawn
+
+
+@pytest.mark.usefixtures("in_berlin")
 def test_times_in_a_body_or_in_metadata_are_never_converted(memory):
     due = datetime.fromisoformat("2030-05-01T09:00")
     values, texts = {"created": due, "until": due.date()}, {"created": "2030-05-01T09:00:00", "until": "2030-05-01"}

@@ -122,6 +122,14 @@ def test_a_plan_spares_an_event_that_no_longer_meets_its_condition(me):
     assert (plan.apply().events, me.events()) == (0, [final])
 
 
+def test_a_secret_in_an_earlier_version_is_erased_even_if_the_current_one_is_a_doubtful_match(me):
+    session = me.session("run")
+    session.add("asked", {"name": "Núñez"})
+    edited = session.update(0, body={"name": "Nunez"})
+    plan = me.plan_erasure(containing="Núñez")
+    assert [(item.id, item.reason) for item in plan.items] == [(*identify(edited), "earlier-version")]
+
+
 def test_a_plan_spares_what_was_left_out_or_added_later_or_reuses_the_name(me):
     first, second = me.session("first"), me.session("second")
     kept = first.add("tried", {"password": "hunter2"})

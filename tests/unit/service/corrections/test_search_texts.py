@@ -4,6 +4,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.files import find_files
+from tests.support.over_http import expect, open_app
 
 pytestmark = pytest.mark.unit
 
@@ -30,3 +31,14 @@ def test_a_plan_erases_a_secret_that_was_searched_for_with_another_agent(tmp_pat
         assert not memory.plan_erasure(user="ann", containing="zq4821x").warnings
     assert not find_files(tmp_path, b"zq4821x")
     assert find_files(tmp_path, b"locker code kept1234")
+
+
+def test_a_plan_of_an_agents_token_spares_the_searches_of_other_agents(tmp_path):
+    with open_app(tmp_path, usage="queries") as app:
+        shop, bank = (app.connect("acme", None, "program", agent=agent) for agent in ("shop", "bank"))
+        for send, agent in ((shop, "shop"), (bank, "bank")):
+            memory = expect(send("POST", "/memories", {"user": "ann", "agent": agent, "text": "Has a locker."}))
+            expect(send("POST", "/memories/search", {"user": "ann", "agent": agent, "query": f"locker at the {agent}"}))
+        expect(bank("POST", "/forget", {"user": "ann", "ids": [memory["id"]]}))
+    assert not find_files(tmp_path, b"locker at the bank")
+    assert find_files(tmp_path, b"locker at the shop")

@@ -184,6 +184,7 @@ def test_a_contexts_filter_also_applies_to_the_sources_of_a_memory(person):
         ({"level": 1}, {"level": 5}, {"level": {"$lte": 2}}),
         ({"audience": "public"}, None, {"audience": "public"}),
         ({"acl": {"private": False}}, {"acl": {"private": True}}, {"acl.private": {"$ne": True}}),
+        ({"acl": {"level": "public"}}, {"acl": {"level": "private"}}, {"acl.level": "public"}),
         ({"acl.teams": ["a", "b"]}, {"acl.teams": ["b"]}, {"$or": [{"acl.teams": "a"}, {"open": True}]}),
     ],
 )

@@ -110,6 +110,7 @@ def describe(admin, name, *, partitions=2, code=0, settings_code=0, settings=())
         (COMMANDS, COMMANDS, {"settings": {"retention.bytes": str(1 << 40)}}, "--add-config retention.bytes=-1$"),
         (INBOX, INBOX, {"settings": {"retention.bytes": "0"}}, "--add-config retention.bytes=-1$"),
         (INBOX, INBOX, {"settings": {"retention.ms": "86399999"}}, "must be at least 86400000"),
+        (COMMANDS, COMMANDS, {"settings": {"retention.ms": "0"}}, "must be at least 86400000"),
         (COMMANDS, COMMANDS, {"code": UNKNOWN}, "cannot list the topics"),
         (COMMANDS, COMMANDS, {"settings_code": UNKNOWN}, "cannot list the topics"),
     ],

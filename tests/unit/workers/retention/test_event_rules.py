@@ -87,6 +87,7 @@ def test_a_sweep_erases_exactly_what_the_rules_and_the_preview_say(deployment, m
 
     due = StoreRetentionIndex(deployment.store)
     assert asyncio.run(due.count_due_events(asyncio.run(due.policy(TENANT)), now, [])) == (expired, 0)
+    assert asyncio.run(due.count_due_events(asyncio.run(due.policy(TENANT)), now, ["ann"])) == ({}, expired.total())
     assert deployment.preview(now).get((TENANT, "events"), 0) == expired.total()
     deployment.now = now
     report = asyncio.run(deployment.retention.sweep(now))
