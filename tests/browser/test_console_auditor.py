@@ -91,11 +91,13 @@ def test_one_erasure_takes_a_few_rows_and_can_be_unfolded(browser, tmp_path):
         memory.forget(user="bo")
         tab = sign_in(browser, house, "auditor")
         tab.see("order.paid")
-        tab.see("8 sessions")
+        # The request's own row also counts the sessions, but disappears when the eraser has finished.
+        erased = "240 events, 8 sessions and 1 memory space erased"
+        tab.see(erased)
         rows = len(read_texts(tab, ".line"))
         assert rows < 15
 
-        tab.click("8 sessions", "[role=row]")
+        tab.click(erased, "[role=row]")
         tab.click("Show all", "#pane button")
         tab.see("1 session erased")
         assert len(read_texts(tab, ".line")) > rows
