@@ -26,6 +26,7 @@ EXAMPLES = {
     "a repetition keeps the copied keys": "a=confided; b=say again@a",
     "an earlier copy of a reworded fact stays retired": "a=learned; b=say again@a; c=reword@a; d=erase word@b",
     "so does that of a retired fact": "a=learned; b=say again@a; c=retire@a; d=delete answer@b; e=learn; f=move",
+    "an unmarked repetition leaves the marked memory": "a=marked; b=say again@a",
     "a request reaches a message without a memory": "a=learned; b=delete memory@a; c=ask to forget@a; d=move",
     "an edit of a private question is private": "a=confided; b=edit@a; c=learn",
     "what is private stays private": "a=said; b=confided; c=messages expire",

@@ -161,3 +161,13 @@ def test_a_filter_still_excludes_a_memory_after_its_source_has_expired(memory, p
 
     assert list_texts(person) == [HOME]
     assert "Alder" not in person.context("Do I live at Alder Row?", where={"private": {"$ne": True}}).text
+
+
+@pytest.mark.parametrize("marks", [({"private": True}, None), (None, {"private": True})])
+def test_a_repeat_with_other_metadata_keys_leaves_the_first_memory_in_its_filter(person, marks):
+    for name, metadata in zip(("monday", "tuesday"), marks, strict=True):
+        person.conversation(name).add("user", ADDRESS, metadata=metadata)
+        person.conversation(name).learn()
+
+    for where in ({"private": True}, {"private": {"$ne": True}}):
+        assert [entry.text for entry in person.list(where=where)] == [HOME]
