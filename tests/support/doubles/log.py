@@ -99,6 +99,14 @@ class MemoryLog:
         """Return the newest outcome of a command, or None."""
         return self._partitions[partition].outcomes.get(command)
 
+    def list_strays(self, _partition: int) -> Sequence[int]:
+        """Return no offsets, because only sequencers write facts here."""
+        return ()
+
+    async def find_dead_letters(self, partition: int) -> set[str]:
+        """Return the keys of a partition's dead letters."""
+        return set(self._partitions[partition].dead_letters)
+
     async def take(self, partition: int) -> None:
         """Take ownership of a partition, fencing the previous sequencer."""
         here = self._partitions[partition]
