@@ -1,5 +1,7 @@
 """Queries across sessions, and the summaries in the list of sessions."""
 
+from functools import partial
+
 import pytest
 
 from mnemolog import Memory
@@ -35,9 +37,11 @@ def test_a_long_scan_returns_an_empty_page_with_a_cursor(memory, user, order, mo
 
 
 def read_pages(memory, **filters):
-    pages = [memory.events(limit=5, **filters)]
+    """Return the server's pages, including the empty ones that `Memory.events` skips."""
+    request = partial(make_request, "events.page", read_events, limit=5, **filters)
+    pages = [memory.send(request())]
     while pages[-1].next:
-        pages.append(memory.events(limit=5, after=pages[-1].next, **filters))
+        pages.append(memory.send(request(after=pages[-1].next)))
     return pages
 
 
@@ -72,6 +76,7 @@ def test_guarantee_8_a_restricted_callers_pages_do_not_depend_on_other_users(mem
         return [page.next for filters in ({"type": user}, {"agent": user}) for page in read_pages(own, **filters)]
 
     cursors = list_cursors()
+    assert any(cursors)
     memory.session("run", user=f"other-{user}", agent=user).add_many([{"type": user}] * 3)
     assert list_cursors() == cursors
 
