@@ -210,7 +210,7 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     if expected_fields is None:
         return f"row {row.key} exists, but should not according to the log"
     # Equal text proves equal values. Otherwise the order of fields or the spelling of a float may differ.
-    if row.said != canonical_json.dumps_without_fractions(expected_fields).decode():
+    if row.said != canonical_json.dumps_fast(expected_fields).decode():
         stored_fields = row.fields
         if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):
             fields = sorted(

@@ -57,13 +57,18 @@ START = Position(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class CommandRecord:
-    """A `memory.commands` record. `offset` and `time` (µs) are 0 until the log sets them."""
+    """A `memory.commands` record. `offset` and `time` (µs) are 0 until the log sets them.
+
+    `meant` caches the envelope if this process created the record, so that the sequencer need not parse the value. The
+    field is not stored.
+    """
 
     key: str
     headers: Mapping[str, str]
     value: bytes | None
     offset: int = 0
     time: int = 0
+    meant: object = field(default=None, compare=False, repr=False)
 
     @property
     def clock(self) -> int | None:
@@ -81,7 +86,7 @@ def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]
     ]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # Records are never changed, but a frozen class takes four times as long to create.
 class FactRecord:
     """A record of `memory.facts`: a fact, a tombstone (`value` is None), or the control record (`CONTROL_KEY`).
 

@@ -16,7 +16,7 @@ from mnemolog.domain.chat import sent_messages
 from mnemolog.domain.chat.sent_messages import convert_sent
 from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.integrity.canonical_json import canonical, canonical_object, dumps, dumps_with_members
+from mnemolog.domain.integrity.canonical_json import dumps, dumps_parsed, dumps_with_members
 from tests.support.effort import scale_examples
 
 pytestmark = pytest.mark.unit
@@ -44,7 +44,6 @@ def _get_outcome(function: Callable[..., object], *arguments: object) -> str:
 def test_the_fast_path_encodes_objects_like_the_general_path(fields: dict[str, Any]) -> None:
     value = {"target": {}, "parts": [fields]}
     assert _get_outcome(dumps_with_members, value, [{}, fields]) == _get_outcome(dumps, value)
-    assert _get_outcome(canonical_object, fields) == _get_outcome(canonical, fields)
 
 
 @given(
@@ -69,9 +68,9 @@ def test_an_ordinary_message_uses_the_fast_path(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.delattr(canonical_json, "canonical")
 
     [part] = convert_sent({"role": "assistant", "content": "Hi"})
-    assert dumps_with_members(part, [part]) == canonical_object(part) == b'{"role":"assistant","text":"Hi"}'
+    assert dumps_with_members(part, [part]) == dumps_parsed(part, sort_keys=True) == b'{"role":"assistant","text":"Hi"}'
 
 
 def test_an_integer_with_too_many_digits_is_rejected() -> None:
     with pytest.raises(ValueError, match="digits"):
-        canonical_object({"count": 10**5_000})
+        dumps_parsed({"count": 10**5_000})

@@ -36,16 +36,17 @@ _OUTCOME = (
 
 def pack_headers(headers: Mapping[str, str], name: str) -> bytes:
     """Compress headers for storage. `name` is the fact's key or the command's id."""
-    return _pack(canonical_json.dumps_without_fractions(headers), _HEADERS + name.encode())
+    return _pack(canonical_json.dumps_fast(headers), _HEADERS + name.encode())
 
 
 def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
     """Decode stored headers. Raises Corrupt."""
     try:
-        text = stored if isinstance(stored, str) else _unpack(stored, _HEADERS + name.encode()).decode()
-        return canonical_json.headers(text)
+        text = stored if isinstance(stored, str) else _unpack(stored, _HEADERS + name.encode())
+        headers: dict[str, str] = canonical_json.reread(text)
     except ValueError:
         raise _make_corruption_error() from None
+    return headers
 
 
 def unpack_value(stored: bytes | None) -> bytes | None:

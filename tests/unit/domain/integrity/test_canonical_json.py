@@ -13,9 +13,9 @@ from mnemolog.domain.integrity.canonical_json import (
     NESTING_LIMIT,
     canonical,
     dumps,
-    dumps_without_fractions,
-    headers,
+    dumps_fast,
     loads,
+    reread,
     text,
 )
 from tests.support.effort import scale_examples
@@ -48,11 +48,11 @@ def test_values_round_trip_in_both_encodings(value: Any) -> None:
 @given(value=PLAIN)
 @settings(max_examples=scale_examples(200), deadline=None, print_blob=True)
 def test_both_encoders_give_the_same_bytes_for_values_without_fractions(value: Any) -> None:
-    assert dumps_without_fractions(value) == dumps(value)
+    assert dumps_fast(value) == dumps(value)
 
 
 def test_neither_encoder_writes_a_lone_surrogate() -> None:
-    for encode in (dumps_without_fractions, dumps):
+    for encode in (dumps_fast, dumps):
         with pytest.raises(ValueError, match="surrogate"):
             encode({"ce_id": "\ud800"})
 
@@ -99,9 +99,9 @@ def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> N
 
 def test_malformed_headers_are_read_without_validation() -> None:
     """Malformed headers are for the audit to report, so reading them must not fail."""
-    assert headers('{"stream":"s","ce_id":"\\ud800"}') == {"stream": "s", "ce_id": "\ud800"}
+    assert reread('{"stream":"s","ce_id":"\\ud800"}') == {"stream": "s", "ce_id": "\ud800"}
     with pytest.raises(ValueError, match="Expecting"):
-        headers("{")
+        reread("{")
 
 
 def test_the_deepest_allowed_metadata_survives_a_command_round_trip() -> None:
