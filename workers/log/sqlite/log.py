@@ -468,7 +468,7 @@ def _date_command(command: CommandRecord, offset: int, clock: int, last: int) ->
         if timestamp - clock > _UNRECORDED_LEAD_MICROS
         else command.headers
     )
-    return CommandRecord(command.key, headers, command.value, offset, timestamp)
+    return CommandRecord(command.key, headers, command.value, offset, timestamp, command.meant)
 
 
 def _make_command_row(record: CommandRecord) -> tuple[object, ...]:
