@@ -57,7 +57,9 @@ def test_a_command_that_is_passed_as_an_object_equals_its_stored_bytes(tmp_path,
         memory.session("order", user="ann").add("paid", {"sum": 1e16})
         memory.conversation("chat", user="ann").add("user", "Hi")
         event = SessionEvent(user="bob", session="order", type="paid", body={"sum": 7})
-        memory.publisher().publish(event).wait()
-        memory.forget("ann")
+        publisher = memory.publisher()
+        publisher.publish(event)
+        publisher.flush()
+        memory.forget(user="ann")
     assert sum(meant is not None for meant, _, _ in decoded) >= 5
     assert [passed for _, passed, _ in decoded] == [stored for _, _, stored in decoded]
