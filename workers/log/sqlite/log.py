@@ -19,9 +19,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
 
 from mnemolog.domain.codec import EVENT_ID
 from mnemolog.domain.values.errors import Corrupt, Fenced, Unavailable
@@ -35,7 +33,6 @@ from mnemolog.domain.values.records import (
     Transaction,
     page_of,
 )
-from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.files import explain_descriptor_shortage
 from mnemolog.workers.log.sqlite import event_ids as sqlite_event_ids
@@ -85,6 +82,14 @@ In a server, the background thread runs one sooner.
 """
 _PAGE_BYTES = 4_096
 _SELECT_FROM_OFFSET = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
+_SKIM = """
+WITH page(last) AS (SELECT max("offset") FROM (SELECT "offset" FROM facts WHERE "offset" > ?1 ORDER BY 1 LIMIT ?2))
+SELECT "offset" - 1, key, headers, value FROM page, facts f WHERE "offset" > ?1 AND "offset" <= last AND (
+    "offset" = last OR stream IS NULL OR substr(stream, -45) NOT GLOB '/session/*[0-9a-f]'
+    OR (SELECT stream IS NULL AND value IS NULL FROM facts WHERE "offset" > f."offset" ORDER BY "offset" LIMIT 1))
+ORDER BY "offset"
+"""
+"""The query of `skim_facts`. A session's stream ends with `/session/` and an id of 36 characters."""
 _CHECK_EVERY_ROWS = 500
 """The number of rows written between checks of the write-ahead log's length."""
 _UNNOTICED_SECONDS = 0.1
@@ -268,10 +273,8 @@ class SqliteLog:
         A fact stays if it ends the page or precedes a tombstone, because a checkpoint there needs its position.
         """
         del partition
-        with closing(self._quick.execute(_SELECT_FROM_OFFSET, (start, limit))) as cursor:
-            rows = page_of(map(_FactRow._make, cursor), limit)
-        needed = [row for row, later in pairwise(rows) if later.value is None or not _is_session_fact(row)]
-        return list(map(_make_fact_record, needed + rows[-1:]))
+        with closing(self._quick.execute(_SKIM, (start, limit))) as rows:
+            return page_of(map(_make_fact_record, rows), limit)
 
     async def stream(self, name: str) -> Sequence[FactRecord]:
         """Return the records of a stream, given its full name or the id at its end."""
@@ -555,17 +558,6 @@ def next_offset(database: sqlite3.Connection, table: str) -> int:
 def _make_command_record(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
     offset, identifier, key, headers, value, time = row
     return CommandRecord(key, unpack_headers(headers, identifier), unpack_value(value), offset, time)
-
-
-class _FactRow(NamedTuple):
-    offset: int
-    key: str
-    headers: bytes | str
-    value: bytes | None
-
-
-def _is_session_fact(row: _FactRow) -> bool:
-    return row.value is not None and kind_of(row.key.rpartition("@")[0]) == "session"
 
 
 def _make_fact_record(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
