@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, is_erasure
@@ -45,28 +46,32 @@ def of_parents(tenant: str, slot: int) -> str:
 def locate(records: Iterable[FactRecord]) -> list[Append]:
     """Return the `Append` operations that add these records' offsets to their lists."""
     offsets: dict[str, list[int]] = defaultdict(list)
-    for record in records:
-        if record.key != CONTROL_KEY:
-            for name in _name_lists(record):
-                offsets[name].append(record.offset)
+    for origin, run in groupby((record for record in records if record.key != CONTROL_KEY), _find_origin):
+        run_offsets = [record.offset for record in run]
+        for name in _name_lists(*origin):
+            offsets[name] += run_offsets
     return [Append(name, list_offsets) for name, list_offsets in offsets.items()]
 
 
-def _name_lists(record: FactRecord) -> Iterator[str]:
-    stream = record.key.rpartition("@")[0]  # Use the key, since tombstones have no headers.
+def _find_origin(record: FactRecord) -> tuple[str, ...]:
+    """Return the arguments of `_name_lists`, which consecutive facts often share. A tombstone has no headers."""
+    stream, headers = record.key.rpartition("@")[0], record.headers
+    return (stream,) if record.value is None else (stream, headers["slot"], headers["actor"], headers["ce_type"])
+
+
+def _name_lists(stream: str, slot: str | None = None, actor: str = "", fact_type: str = "") -> Iterator[str]:
     tenant = tenant_of(stream)
     identifier = own_id(stream)
     yield of_stream(tenant, identifier)
     yield of_tenant(tenant)
 
-    if record.value is None:
+    if slot is None:
         yield of_slot(slot_in(identifier) if parse_id(identifier) else slot_of(tenant))
         return
 
-    slot = int(record.headers["slot"])
     kind = kind_of(stream)
-    yield of_slot(slot)
+    yield of_slot(int(slot))
     if kind not in SINGLETONS:
-        yield of_writer(tenant, record.headers["actor"])
-    if kind == "owner" or (kind == "space" and is_erasure(record.headers["ce_type"])):
-        yield of_parents(tenant, slot)
+        yield of_writer(tenant, actor)
+    if kind == "owner" or (kind == "space" and is_erasure(fact_type)):
+        yield of_parents(tenant, int(slot))
