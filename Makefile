@@ -30,7 +30,7 @@ LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPRO
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill network load soak team faults check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill network load soak team faults mutants check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -89,6 +89,9 @@ team: $(READY) ## Check the memory of every route and command on 150 MB of data 
 
 faults: $(READY) ## Plant each fault of tests/faults in a clone, and check that a test fails (ARGS names other patches)
 	@$(PY) -m tools.faults $(ARGS)
+
+mutants: $(READY) ## Mutate the code that differs from main, and print what no test notices (ARGS="A..B --sample 50 --seed 1")
+	@$(PY) -m tools.mutants $(ARGS)
 
 check: $(READY) ## Check lint, format, types, spelling, imports, generated docs and advisories (OFFLINE=1 skips advisories)
 	$(PY) -m ruff check .
