@@ -1,10 +1,15 @@
-"""Complete the outlined rows of a past state while the answer is being sent (see `rereading.py`)."""
+"""Complete the outlined rows of a past state while the answer is being sent (see `rereading.py`).
+
+This also fills in the text of each repeated system message, which only its first copy stores.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import replace
+from functools import cached_property
 from types import TracebackType
 from typing import Self
 
@@ -18,6 +23,11 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
+
+_FILLED_CHARACTERS = 1 << 20
+"""A batch ends once this much text has been filled in, because many small rows may repeat one long text."""
+_TextName = tuple[str, str, str, str]
+"""An agent, a user, a conversation and a system message's id. An import can give several users the same id."""
 
 
 class StateReading:
@@ -46,6 +56,29 @@ class StateReading:
 
     async def read(self, rows: Iterable[PastRow]) -> AsyncGenerator[list[PastRow], None]:
         """Yield these rows with all of their fields, in batches and in the given order. Raises Unavailable."""
+        async with aclosing(self._read_whole(rows)) as batches:
+            async for batch in batches:
+                texts = await self._read_repeated_texts(batch)
+                for filled in _fill_in(batch, texts) if texts else [batch]:
+                    yield filled
+
+    @cached_property
+    def _text_holders(self) -> dict[_TextName, PastRow]:
+        return {_name_text(row, identifier): row for row in self.state.rows for identifier in row.system_ids}
+
+    async def _read_repeated_texts(self, rows: Sequence[PastRow]) -> dict[_TextName, str]:
+        """Return the texts that these rows repeat, unless their first copy has been erased."""
+        names = {name for row in rows for name in _list_repeats(row)}
+        holders = {row.key: row for name in names if (row := self._text_holders.get(name))}
+        return {
+            _name_text(row, entry["id"]): entry["text"]
+            async for batch in self._read_whole(holders.values())
+            for row in batch
+            for entry in row.fields["system"]
+            if entry.keys() >= {"id", "text"}
+        }
+
+    async def _read_whole(self, rows: Iterable[PastRow]) -> AsyncGenerator[list[PastRow], None]:
         if self._rereader is None:
             yield list(rows)
             return
@@ -73,6 +106,30 @@ class StateReading:
         for took in fact.payload.took if isinstance(fact.payload, Erased) else ():
             lost = LostEntry(fact.stream, took.subject, (), attribution, sure=True)
             self._erased_since[_name_row(fact, took.subject)] = lost
+
+
+def _name_text(row: PastRow, identifier: str) -> _TextName:
+    return row.fields["agent"], row.fields["invoker"], row.fields["group"], identifier
+
+
+def _list_repeats(row: PastRow) -> list[_TextName]:
+    return [_name_text(row, entry.get("id", "")) for entry in row.fields.get("system", ()) if "text" not in entry]
+
+
+def _fill_in(rows: Sequence[PastRow], texts: Mapping[_TextName, str]) -> Iterator[list[PastRow]]:
+    """Yield the rows in batches, with the text of each repeated system message."""
+    batch: list[PastRow] = []
+    characters = 0
+    for row in rows:
+        found = {name[-1]: {"text": texts[name]} for name in _list_repeats(row) if name in texts}
+        system = [found.get(entry.get("id"), {}) | entry for entry in row.fields.get("system", ())]
+        batch.append(replace(row, fields={**row.fields, "system": system}) if found else row)
+        characters += sum(len(entry.get("text", "")) for entry in system)
+        if characters >= _FILLED_CHARACTERS:
+            yield batch
+            batch, characters = [], 0
+    if batch:
+        yield batch
 
 
 def _name_row(erasure: Fact, subject: str) -> str:

@@ -103,7 +103,7 @@ def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> It
 
 def _find_own_time(row: Json) -> str:
     """Return an entry's original time, which for backfilled entries is earlier than when it was stored."""
-    return str(next(row[name] for name in ("said", "known", "occurred", "created") if name in row))
+    return str(next(row[name] for name in ("said", "dated", "known", "occurred", "created") if name in row))
 
 
 def _name_memory(row: Json, as_of: int) -> str:
@@ -119,9 +119,14 @@ def _list_utterances(message: Json) -> list[tuple[str, str]]:
     role = message["role"].lower()
     speaker = f"{role} {message['name']}" if message.get("name") else role
     calls = [("tool call", f"{call.name}({call.arguments})") for call in extract_calls(message["metadata"])]
-    if message["content"] == NO_WORDS:
-        return calls or [(speaker, "")]
-    return [(speaker, message["content"]), *calls]
+    own = (calls or [(speaker, "")]) if message["content"] == NO_WORDS else [(speaker, message["content"]), *calls]
+    return [*_list_instructions(message, after=False), *own, *_list_instructions(message, after=True)]
+
+
+def _list_instructions(message: Json, *, after: bool) -> list[tuple[str, str]]:
+    """Return the system messages that were published before or after a message."""
+    entries = [entry for entry in message.get("system", ()) if bool(entry.get("after")) == after]
+    return [(f"{entry['role']} (published)", entry.get("text", "(erased)")) for entry in entries]
 
 
 def _describe_erased(lost: Json, session_names: Mapping[str, str]) -> str:

@@ -21,6 +21,7 @@ _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 _RECALLED = re.compile(
     r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
 )
+_RULES = re.compile(r"<user_rules note=[^<>]*>[^<]*</user_rules>")  # the pinned memories that hooks show as rules
 _REASONING_NAMES = "think|thinking|thought|reasoning"
 _REASONING_TAG = re.compile(rf"<(/?)(?:{_REASONING_NAMES})>", re.IGNORECASE)  # group 1 is "/" in a closing tag
 # Matches a `<think>` block, which may be unclosed, and captures its content.
@@ -71,6 +72,15 @@ def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
     if speech == NO_WORDS or _PLACEHOLDER.fullmatch(speech.strip()):
         return ""
     return text if speech == text else speech.strip()  # an unchanged text keeps its white space
+
+
+def strip_recalled(text: str) -> str:
+    """Remove recalled context and rules from instructions. A mention such as "<recalled> and </recalled>" stays."""
+    if "<" not in text:
+        return text
+    stripped = _RECALLED.sub(lambda block: "" if "\n" in block[0] or "note=" in block[0] else block[0], text)
+    stripped = _RULES.sub("", stripped)
+    return text if stripped == text else stripped.strip()
 
 
 def split_leading_reasoning(text: str) -> tuple[str, str]:

@@ -26,7 +26,8 @@ class FeedFields(TypedDict, total=False):
     created: Annotated[str | None, Field(description="the original time, if it differs from the entry's `time`")]
     space: Annotated[str, Field(description="the id of the space that contains a session")]
     content: Annotated[str, Field(description="the text of a memory or message")]
-    metadata: Annotated[Json | None, Field(description="the metadata of a memory, message or session")]
+    metadata: Annotated[Json | None, Field(description="the metadata of an event, memory, message or session")]
+    cloudevent: Annotated[Json, Field(description="the attributes of the CloudEvent that published a memory's text")]
 
 
 class FeedDifference(TypedDict):

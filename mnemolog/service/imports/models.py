@@ -52,17 +52,25 @@ class Imported(ResultModel):
 
 
 class Write(NamedTuple):
-    """The steps that store one entity atomically. `adds` is its kind if it is new, and `label` names it in errors."""
+    """The steps that store one entity atomically. `adds` is its kind if it is new, and `label` names it in errors.
+
+    `series` names the session or conversation to whose end an event or message is added.
+    """
 
     target: Owner | InSpace
     steps: Sequence[ImportStep] | Sequence[SpaceStep]
     label: str
     adds: Kind | None
+    series: str = ""
 
 
 @dataclass(slots=True)
 class ImportPlan:
-    """The writes of an import, in order. `taken_back` holds the pieces of messages erased or withdrawn locally."""
+    """The writes of an import, in order.
+
+    `taken_back` holds what later parts must leave out: the pieces of messages that were erased or withdrawn locally,
+    and each series that has stopped at a rejected write.
+    """
 
     taken_back: set[str]
     writes: list[Write] = field(default_factory=list)

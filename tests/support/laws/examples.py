@@ -89,6 +89,10 @@ EXAMPLES = {
     "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
     "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
     "a late event is retried, moved and expired": "a=recorded late; b=retry@a; c=move; d=one type expires",
+    # What is published beside the data
+    "an event keeps its metadata": "a=recorded with metadata; b=update event@a; c=move; d=rebuild; e=delete event@a",
+    "instructions go with their turn": "a=published with instructions; b=learn; c=retry@a; d=move; e=erase word@a",
+    "attributes reach no model": "a=written with attributes; b=reword@a; c=move; d=undo and reverse@a",
     # Reused names
     "a session's numbers continue": "a=recorded in batch; b=reuse session name@a; c=retry@a",
     "so do those of a moved session": "a=recorded; b=move; c=back up; d=reuse session name@a; e=restore backup",

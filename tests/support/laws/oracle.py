@@ -39,13 +39,14 @@ class View(Flag):
     EVENTS = auto()  # session events, which are never sent to a model
     STORE = auto()  # everything stored, including retired and withdrawn items
     EVIDENCE = auto()  # the shared memories cited by the user's answers
+    AUDIT = auto()  # the system messages in a replay, which no other reader shows
 
     # Levels of removal, each of which includes the previous one.
     MEMORIES = PINS | LIST | HITS
     CURRENT = MEMORIES | CONTEXT | PUBLIC
     RECALL = CURRENT | PAST
     MODELS = RECALL | PROMPT | MESSAGES
-    ALL = MODELS | EVENTS | STORE | EVIDENCE
+    ALL = MODELS | EVENTS | STORE | EVIDENCE | AUDIT
 
 
 Place = tuple[Word, View]
@@ -160,7 +161,7 @@ class Oracle:
         """Yield the remaining words that a reader unexpectedly shows or omits."""
         changeable = self._changeable[self._label]
         owed = (self._unlearned & self._learnable) - changeable
-        is_kept = self.is_held and view in View.STORE | View.EVIDENCE and self._law is not Law.COPY
+        is_kept = self.is_held and view in View.STORE | View.EVIDENCE | View.AUDIT and self._law is not Law.COPY
 
         for word in before | after | self.tools.keys() | {word for word, _ in self._due | owed}:
             place = word, view

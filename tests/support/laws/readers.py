@@ -125,7 +125,12 @@ def _read_evidence(story):
     return [str(thing.fact) for thing in story.things if thing.is_shared and thing.fact in words]
 
 
+def _read_instructions(story):
+    return [message.metadata.get("mnemolog.system") for message in story.memory.replay(user=story.user).messages]
+
+
 _RECORDING = ("recorded", "recorded in batch", "recorded as model", "recorded by two sources", "recorded late")
+_RECORDING += ("recorded with metadata",)
 READERS = {
     "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!", statements=False)),
     "list": Reader(View.LIST, lambda story: story.me.list()),
@@ -152,5 +157,6 @@ READERS = {
     "events by content": Reader(View.EVENTS, _query_events_by_content, after=_RECORDING, agrees_with="events"),
     "feed's copy": Reader(View.EVENTS, _follow_events, after=_RECORDING, agrees_with="events"),
     "export": Reader(View.STORE, Story.export_records),
+    "instructions": Reader(View.AUDIT, _read_instructions, after=["published with instructions"]),
     "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
 }

@@ -209,13 +209,13 @@ def test_a_new_volume_size_is_refused_and_the_remedy_keeps_every_sequencer(site)
 
 def test_a_rollout_never_changes_a_count_that_has_an_autoscaler(site):
     """The example names a count for the sequencers, and the views change, which replaces the projectors' Deployment."""
-    site.edit("v13", "v12", "base/projector.yaml")
+    site.edit("v14", "v13", "base/projector.yaml")
     site.install(sequencer=8, projector=5, router=4, gateway=7, vectors=6)
     cluster = site.cluster
     target = {"scaleTargetRef": {"name": "gateway"}}
     cluster.apply({"kind": "HorizontalPodAutoscaler", "metadata": {"name": "own"}, "spec": target})
     cluster.save()
-    site.edit("v12", "v13", "base/projector.yaml")
+    site.edit("v13", "v14", "base/projector.yaml")
     site.enable("autoscaling")
 
     site.run()

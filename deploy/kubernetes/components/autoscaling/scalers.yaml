@@ -19,7 +19,7 @@ spec:
       authenticationRef: {name: mnemolog-kafka}
       metadata:
         bootstrapServersFromEnv: MNEMOLOG_KAFKA
-        consumerGroup: mnemolog.projector.v13
+        consumerGroup: mnemolog.projector.v14
         topic: memory.facts
         lagThreshold: "2000"
     - type: kafka # Routers wait for this role, so its backlog can also build up in the inbox.

@@ -27,14 +27,14 @@ def release(story):
 
 def rehearse_move(story):
     """Import the user under a new name, but continue with the old one."""
-    story.memory.import_person(story.me.export(), user=f"{story.user} moved")
+    story.memory.import_person(story.memory.export(user=story.user), user=f"{story.user} moved")
 
 
 @under(Law.COPY)
 def move(story):
     """Import the user under a new name, and continue with it."""
     need(story.export_records())
-    export = _disguise_missing_messages(story.me.export())
+    export = _disguise_missing_messages(story.memory.export(user=story.user))
     story.user += " moved"
     story.send_twice(lambda: story.memory.import_person(export, user=story.user))
 

@@ -16,6 +16,7 @@ from mnemolog.domain.events import cloud_event
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
 from tests.support.laws.story import call_tool, need
+from tests.support.laws.words import Word
 
 _SAID = View.CONTEXT | View.MESSAGES | View.STORE
 _REMEMBERED = View.CONTEXT | View.LIST | View.HITS
@@ -67,6 +68,25 @@ def published(story):
 
     story.create(thing, request)
     story.expect.has(thing.fact, _SAID)
+
+
+def published_with_instructions(story):
+    """Publish a turn with a system message, which only an audit may show."""
+    thing = story.add_thing(chat="home")
+    messages = [
+        {"role": "system", "text": f"Mind {thing.tool}, and {thing.fact}."},
+        {"role": "user", "text": thing.text},
+        {"role": "assistant", "text": thing.answer},
+    ]
+
+    def request():
+        event = TurnEvent(**story.name_owner(thing), conversation="home", messages=messages)
+        story.publish(event, f"{story.user} {thing.label}")
+
+    story.create(thing, request)
+    story.expect.has(thing.fact, _SAID | View.AUDIT)
+    story.expect.has(thing.tool, View.AUDIT)
+    story.expect.never(thing.tool, View.MODELS | View.STORE)
 
 
 def synced(story):
@@ -148,6 +168,21 @@ def written_with_used_key(story):
     with suppress(Conflict):
         story.memory.add("A stale write.", expected=erased.version, **place)
     story.expect.has(thing.fact, _REMEMBERED | View.STORE)
+
+
+def written_with_attributes(story):
+    """Post a memory as a CloudEvent with a subject, which no model may see."""
+    thing = story.add_thing("memory")
+
+    def request():
+        attributes = {"specversion": "1.0", "type": "memories.add.v1", "id": f"{story.user} {thing.label}"}
+        data = story.name_owner(thing) | {"text": thing.text}
+        _post_events(story, [attributes | {"source": "agent/form", "subject": str(thing.tool), "data": data}])
+
+    story.create(thing, request)
+    story.expect.has(thing.fact, _REMEMBERED)
+    story.expect.has(thing.tool, View.LIST | View.STORE)
+    story.expect.never(thing.tool, View.MODELS & ~View.LIST)
 
 
 def written(story):
@@ -287,6 +322,14 @@ def _pay(to: str):
 def recorded(story):
     """Add a session event as an agent."""
     _record(story, lambda session, event, key: session.add(**event, idempotency_key=key))
+
+
+def recorded_with_metadata(story):
+    """Add an event with a word that is only in its metadata, and must stay with it."""
+    metadata = {"trace": str(Word(story.label, "tool"))}
+    _record(story, lambda session, event, key: session.add(**event, metadata=metadata, idempotency_key=key))
+    story.expect.has(story.things[-1].tool, View.EVENTS | View.STORE)
+    story.expect.never(story.things[-1].tool, View.MODELS)
 
 
 def recorded_in_batch(story):

@@ -133,7 +133,7 @@ def test_a_memory_has_the_fields_of_the_http_api():
         (TURN, CHAT | {"messages": [QUESTION | {"created": "zora"}]}, "data.messages.0: created", "ISO 8601"),
         (TURN, CHAT | {"messages": [QUESTION, ANSWER, QUESTION]}, "data.messages.2", "begin a new event"),
         (TURN, CHAT | {"messages": [QUESTION], "question": "q1"}, "data.messages.0", "leave out `question`"),
-        (TURN, CHAT | {"messages": [{"role": "system", "text": "zora"}]}, "data.messages", "leave this event out"),
+        (TURN, CHAT | {"messages": [{"role": "system", "text": "zora"}]}, "data.messages", "send them with the turn"),
         (TURN, CHAT | {"messages": [ANSWER], "given": [{"id": "zora"}]}, "data.given.0.id", "`items` of the context"),
         (MEMORY, {"user": "zora", "content": "zora"}, "data.text", "send the memory's text"),
         (MEMORY, {"user": "zora", "text": "zora", "expected": 1}, "data.expected", "requires `key`"),

@@ -1,0 +1,63 @@
+"""Prepare a published turn's system messages for its command's extras. They must never get the turn rejected."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.results import fit_result, format_result, measure_json
+from mnemolog.domain.chat.speech import NO_WORDS, strip_recalled
+from mnemolog.domain.values.rules import COMMAND_LIMIT, FACT_VALUE_LIMIT
+from mnemolog.domain.values.schema import Json, Part, dump_given
+
+_MAX_DEPTH = 16
+_SPARE_BYTES = 8_000  # for a message's names, attributes and seal
+_ENTRY_BYTES = 200  # for an entry's role and id, or for the notice in a truncated text
+
+
+def prepare_system(sent: Sequence[Json], parts: Sequence[Part]) -> list[Json]:
+    """Return system messages without recalled context, and truncated like tool results if they are too large.
+
+    The context is a copy of stored data, which an erasure of that data would not reach.
+    """
+    entries = [_clean({**entry, "text": format_result(entry.get("text", ""))}) for entry in sent]
+    entries = [entry for entry in entries if entry["text"].strip(NO_WORDS) or entry.keys() - {"role", "text", "before"}]
+    if not entries:
+        return []
+
+    sizes = [measure_json(dump_given(part)) for part in parts]
+    places = [min(entry["before"], len(parts) - 1) for entry in entries]
+    # In a CloudEvent, the entries are JSON inside a JSON string, and its escapes can double their size.
+    room = (COMMAND_LIMIT - sum(sizes)) // 2 - _SPARE_BYTES
+    entries = _fit(entries, room)
+    for place in set(places):
+        indexes = [index for index, other in enumerate(places) if other == place]
+        fitted = _fit([entries[index] for index in indexes], FACT_VALUE_LIMIT - sizes[place] - _SPARE_BYTES)
+        for index, entry in zip(indexes, fitted, strict=True):
+            entries[index] = entry
+    return entries
+
+
+def _clean(value: Any, depth: int = 0) -> Any:
+    """Remove recalled context from all strings in a value, and turn its deepest parts into text."""
+    if isinstance(value, dict | list) and depth >= _MAX_DEPTH:
+        value = format_result(value)
+    if isinstance(value, dict):
+        return {name: _clean(member, depth + 1) for name, member in value.items()}
+    if isinstance(value, list):
+        return [_clean(member, depth + 1) for member in value]
+    return strip_recalled(value) if isinstance(value, str) else value
+
+
+def _fit(entries: list[Json], room: int) -> list[Json]:
+    """Truncate the largest entries until all fit in `room` bytes. A truncated entry keeps only its role and text."""
+    fitted = list(entries)
+    by_size = sorted((measure_json(entry) + _ENTRY_BYTES, index) for index, entry in enumerate(entries))
+    for done, (size, index) in enumerate(by_size):
+        share = max(room // (len(entries) - done), 2 * _ENTRY_BYTES)
+        if size > share:
+            entry = entries[index]
+            text = fit_result(entry["text"], share - _ENTRY_BYTES)
+            fitted[index] = {"role": entry["role"], "text": text, "before": entry["before"]}
+        room -= min(size, share)
+    return fitted
