@@ -8,7 +8,7 @@ _INTRODUCTION = """\
 # Routes
 
 This page is generated from the code. For examples, see [HTTP](../connect/http.md). A running server documents all
-fields at `/docs`, and serves an OpenAPI document at `/openapi.json`.
+fields at `/docs`, and serves an OpenAPI document at `/openapi.json` and an AsyncAPI document at `/asyncapi.json`.
 
 Each route requires one of the listed [rights](../../SECURITY.md#credentials-and-rights). The `person` right only grants
 access to that user's data. Erasing a whole tenant requires `eraser`, and setting the retention policy through

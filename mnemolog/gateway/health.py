@@ -42,6 +42,7 @@ code {{ font-size: 0.95em }}
 <ul>
 <li><a href="docs">API reference</a>: every route, with its fields</li>
 <li><a href="openapi.json">OpenAPI document</a>, for programs</li>
+<li><a href="asyncapi.json">AsyncAPI document</a>, for publishers and consumers</li>
 <li><a href="health/ready">Readiness check</a>, for programs</li>
 </ul>
 <p>A credential is needed for the rest. On the server&rsquo;s machine <code>mnemolog tokens create</code> makes one.</p>

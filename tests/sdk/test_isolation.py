@@ -25,6 +25,7 @@ SEARCH = {"agentID": "a", "invokerID": "i", "query": "Where is the treasure?", "
 DELETE = "memory.delete-memory.v1"
 AUDITOR = ("--role", "auditor", "--role", "admin")
 PUBLIC_PATHS = {"/", "/oauth/token", "/health/live", "/health/ready", "/openapi.json", "/docs", "/metrics"}
+PUBLIC_PATHS |= {"/asyncapi.json", "/schemas/{group}/{file}"}
 PUBLIC_PATHS |= {"/.well-known/oauth-protected-resource/mcp"}
 """Paths that expose no tenant data."""
 
@@ -154,6 +155,8 @@ def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party,
     tried = 0
     for method, route, body in _operations(owner):
         if "{" not in route or "{name}" in route:  # Names are scoped to the caller: see `_check_memories`.
+            continue
+        if route in PUBLIC_PATHS:
             continue
         if route == "/people/{user}/import":  # Imports accept any user name: see `test_foreign_credentials`.
             continue

@@ -36,8 +36,9 @@ def read_audits(context: Context) -> Iterator[Step]:
 
 def call_native_routes(context: Context) -> Iterator[Step]:
     """Yield the requests to mnemolog's own API."""
-    for path in ("/", "/health/live", "/health/ready", "/openapi.json", "/docs"):
+    for path in ("/", "/health/live", "/health/ready", "/openapi.json", "/asyncapi.json", "/docs"):
         yield Request(f"GET {path}")
+    yield Request("GET /schemas/{group}/{file}", ids={"group": "events", "file": "events.add.v1.json"})
     yield Request("GET /metrics", headers={"Authorization": f"Bearer {context.settings.get('METRICS_TOKEN')}"})
     yield Request("GET /people", _PAGE)
     yield Request("GET /people/{user}", ids=_USER)

@@ -315,6 +315,20 @@ def test_the_openapi_document_lists_exactly_the_served_routes() -> None:
     assert described == served
 
 
+def test_the_asyncapi_document_refers_to_schemas_that_the_server_offers() -> None:
+    server = Server()
+    messages = server.send("GET", "/asyncapi.json").json()["components"]["messages"]
+    for kind, field in (("events.add.v1", "data"), ("memory.memory-added.v1", "body")):
+        response = server.send("GET", "/" + messages[kind]["payload"]["schema"]["$ref"])
+        assert response.headers["content-type"] == "application/json"
+        assert (response.json()["title"], field in response.json()["properties"]) == (kind, True)
+
+
+@pytest.mark.parametrize("path", ["events/unknown.json", "%2e%2e/asyncapi.json", "events/%00"])
+def test_an_unknown_schema_is_not_found(path: str) -> None:
+    assert Server().send("GET", f"/schemas/{path}").status_code == 404
+
+
 def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
     document = Server().send("GET", "/openapi.json").json()
     text = json.dumps(document)

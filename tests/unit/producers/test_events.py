@@ -16,7 +16,7 @@ from mnemolog.producers import Invalid
 from tests.support.publishing import FakeTransport
 
 pytestmark = pytest.mark.unit
-SCHEMAS = Path(__file__).parents[3] / "docs/schemas/events"
+SCHEMAS = Path(__file__).parents[3] / "mnemolog/contract/schemas/events"
 NOON = datetime.fromisoformat("2025-05-04T14:00+02:00")
 SECONDS = int(NOON.timestamp())
 REPLY = pydantic.create_model("Reply", role=str, content=str)(role="assistant", content="Hello.")

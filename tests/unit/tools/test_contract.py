@@ -31,7 +31,8 @@ GOLDEN = [*(ROOT / "tests/golden/commands").glob("*.json"), *(ROOT / "tests/gold
 
 
 def document(path: str) -> Any:
-    return json.loads((ROOT / "docs" / path).read_text("utf-8"))
+    folder = "docs" if path.endswith("-vectors.json") else "mnemolog/contract"
+    return json.loads((ROOT / folder / path).read_text("utf-8"))
 
 
 def refs(value: Any) -> Iterator[str]:
@@ -115,7 +116,7 @@ def test_the_signed_commands_of_the_vectors_are_accepted() -> None:
 
 def test_the_schema_folders_contain_exactly_the_declared_types() -> None:
     for folder, declared in (("commands", COMMANDS), ("facts", FACTS)):
-        assert {path.stem for path in (ROOT / "docs/schemas" / folder).iterdir()} == set(declared)
+        assert {path.stem for path in (ROOT / "mnemolog/contract/schemas" / folder).iterdir()} == set(declared)
 
 
 def test_every_reference_of_the_asyncapi_document_resolves() -> None:
@@ -127,7 +128,7 @@ def test_every_reference_of_the_asyncapi_document_resolves() -> None:
             for step in ref[2:].split("/"):
                 at = at[step]
         else:
-            assert (ROOT / "docs" / ref).exists(), ref
+            assert (ROOT / "mnemolog/contract" / ref).exists(), ref
     assert set(found["channels"]["commands"]["messages"]) == set(COMMANDS)
     assert set(found["channels"]["facts"]["messages"]) == set(FACTS)
     assert {op["action"] for op in found["operations"].values()} == {"send", "receive"}

@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.unit,
     pytest.mark.skipif("TEST_AJV" not in os.environ, reason="TEST_AJV names no folder with the npm packages"),
 ]
-DOCS = Path(__file__).parents[3] / "docs"
+CONTRACT = Path(__file__).parents[3] / "mnemolog" / "contract"
 PRELUDE = """
 const fs = require("node:fs");
 const addFormats = require("ajv-formats");
@@ -60,7 +60,7 @@ def run_node(program, argument):
 
 def make_event(kind, **data):
     event = {"specversion": "1.0", "id": "1", "source": "agent/shop", "tenant": "acme", "type": kind, "data": data}
-    return [str(DOCS / "schemas" / "events" / f"{kind}.json"), event | {"datacontenttype": "Application/JSON"}]
+    return [str(CONTRACT / "schemas" / "events" / f"{kind}.json"), event | {"datacontenttype": "Application/JSON"}]
 
 
 def test_every_schema_compiles_and_distinguishes_good_events_from_bad_ones():
@@ -70,9 +70,9 @@ def test_every_schema_compiles_and_distinguishes_good_events_from_bad_ones():
     for _, event in good:
         cloud_event.read(event)
 
-    paths = [str(path) for path in DOCS.glob("schemas/*/*.json")]
+    paths = [str(path) for path in CONTRACT.glob("schemas/*/*.json")]
     assert run_node(COMPILE_SCHEMAS, {"paths": paths, "events": good + bad}) == [True, True, False, False]
 
 
 def test_the_asyncapi_document_is_valid_and_its_messages_compile():
-    assert set(run_node(COMPILE_ASYNCAPI, str(DOCS))) > cloud_event.PLAIN_EVENTS.keys()
+    assert set(run_node(COMPILE_ASYNCAPI, str(CONTRACT))) > cloud_event.PLAIN_EVENTS.keys()

@@ -49,11 +49,16 @@ def test_metrics_routes_and_schemas_have_generated_pages(pages: Path) -> None:
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
 
+def test_every_design_decision_is_listed_in_the_index(pages: Path) -> None:
+    index = (pages / "design/adr/README.md").read_text("utf-8")
+    assert "- [0040. Each partition has a hot standby](0040-each-partition-has-a-standby.md)" in index
+    assert [path.name for path in (ROOT / "docs/design/adr").glob("0*.md") if f"({path.name})" not in index] == []
+
+
 def test_a_broken_link_is_refused(tmp_path: Path) -> None:
     (tmp_path / "docs").mkdir()
     for name in (
         "CHANGELOG",
-        "HISTORY",
         "bench/rules",
         "CONTRIBUTING",
         "SECURITY",

@@ -177,7 +177,7 @@ def test_arbitrary_messages_yield_a_command_or_an_error_that_quotes_no_input(mes
     ],
 )
 def test_the_published_schema_agrees_with_the_inbox(kind, data):
-    schema = json.loads((Path(__file__).parents[4] / f"docs/schemas/events/{kind}.json").read_bytes())
+    schema = json.loads((Path(__file__).parents[4] / f"mnemolog/contract/schemas/events/{kind}.json").read_bytes())
     for changed in (data, data | {"group": "x"}, data | {"user": None}):
         is_admitted = hasattr(admit(kind, changed), "command")
         assert Draft202012Validator(schema).is_valid(make_event(kind, changed)) == is_admitted == (changed is data)
