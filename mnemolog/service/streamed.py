@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -13,12 +13,14 @@ from pydantic import BaseModel
 from pydantic_core import to_json
 
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.packing import pack
 from mnemolog.service.models import dump_result
 
 Chunks = AsyncGenerator[bytes, None]
 _Model = TypeVar("_Model", bound=BaseModel)
 _Item = TypeVar("_Item")
 CHUNK_BYTES = 128 << 10
+_PAGE_CHUNK_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,19 @@ Result = BaseModel | Streamed[Any] | None
 async def encode_result(result: Result) -> bytes:
     """Return the JSON of any use case's result. None becomes empty bytes."""
     return await result.join() if isinstance(result, Streamed) else dump_result(result)
+
+
+async def encode_page(name: str, items: Sequence[bytes], fields: Mapping[str, Any]) -> Chunks:
+    """Yield a JSON object that has the encoded `items` under `name`, followed by `fields`, which must not be empty.
+
+    A large page is yielded in pieces, because the gateway would copy a single piece several times.
+    """
+    start = b"{%b:[" % to_json(name)
+    pieces = list(pack(items, _PAGE_CHUNK_BYTES, len)) or [[]]
+    for piece in pieces[:-1]:
+        yield start + b",".join(piece)
+        start = b","
+    yield b"%b%b],%b" % (start, b",".join(pieces[-1]), to_json(fields)[1:])
 
 
 class JsonWriter:

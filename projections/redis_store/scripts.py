@@ -44,6 +44,17 @@ return found
 KEYS are the checkpoint and the rows. If a row's ARGV is `places`, only its index entries are returned.
 """
 
+FIRST_ROWS = _make_script("""
+local found, room = {at}, tonumber(ARGV[1])
+for n = 2, #KEYS do
+  found[n] = redis.call('GET', KEYS[n])
+  if found[n] then room = room - #found[n] end
+  if room < 0 then break end
+end
+return found
+""")
+"""Like `ROWS`, but stop after the row that brings the total above ARGV[1] bytes."""
+
 PUT_BLOCK = _make_writing_script(f"""{QUEUE}
 local rows = tonumber(ARGV[6])
 if at == ARGV[1] or rows == 0 or redis.call('ZLEXCOUNT', KEYS[1], ARGV[2], ARGV[3]) ~= rows then return {{at}} end

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from mnemolog.domain.ports.audit import InvalidQuestion
@@ -46,12 +45,14 @@ class Place(NamedTuple):
 
 def cursor(places: Sequence[int | Place]) -> str:
     """Format one position per partition as a cursor, such as `120.0.87` for three partitions."""
-    return ".".join(map(_format_place, places))
+    return ".".join(map(str, places))
 
 
-@lru_cache(1_024)  # From one entry's cursor to the next, only one partition's position changes.
-def _format_place(place: int | Place) -> str:
-    return str(place)
+def follow_partition(places: Sequence[Place], partition: int) -> Callable[[Place], str]:
+    """Return a function that formats the cursor while only one partition's position changes."""
+    before = "".join([f"{place}." for place in places[:partition]])
+    after = "".join([f".{place}" for place in places[partition + 1 :]])
+    return lambda place: f"{before}{place}{after}"
 
 
 def places_of(text: str, partitions: int) -> list[Place]:

@@ -7,15 +7,13 @@ also written to many slots. Deciding this here keeps every reader's words, count
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from mnemolog.audit.past.history import HistoryEntry
 from mnemolog.domain.aggregates.message import message_of
 from mnemolog.domain.aggregates.person import PersonErased, PersonHeld
 from mnemolog.domain.aggregates.session import sequence_of
 from mnemolog.domain.erasure.ranges import Erased
-from mnemolog.domain.ports.storage import Store
-from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.schema import Payload
 from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
@@ -37,7 +35,7 @@ _PLURALS = {
 def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bool) -> FeedMeaning | None:
     """Return the meaning of an erasure, a soft deletion or a hold, and None for any other entry.
 
-    `is_deleted` says whether `find_deleted` has returned this entry's fact.
+    `is_deleted` says whether the fact is hidden, and a row from `name_deletion_rows` exists.
     """
     item = name_item(entry.stream, entry.subject)
     match payload:
@@ -59,18 +57,13 @@ def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bo
             return FeedMeaning(action="hidden", item=item) if is_deleted else None
 
 
-async def find_deleted(store: Store, partition: int, hidden: Sequence[Fact]) -> set[int]:
-    """Return the offsets of those hidden facts whose event, session or space is soft-deleted, and awaits erasure."""
-    row_keys: dict[int, str] = {}
-    for fact in hidden:
-        identifier = own_id(fact.stream)
-        item = name_item(fact.stream, fact.subject)
-        if item == "event":  # An event keeps its row until it is erased.
-            row_keys[fact.offset] = keys.event(fact.tenant, identifier, sequence_of(fact.subject))
-        elif item in {"session", "space"}:
-            row_keys[fact.offset] = keys.hidden_key(fact.tenant, item, identifier)
-    rows = await store.rows(partition, list(row_keys.values())) if row_keys else []
-    return {offset for offset, row in zip(row_keys, rows, strict=True) if row is not None}
+def name_deletion_rows(headers: Mapping[str, str]) -> Sequence[str]:
+    """Return the keys of the rows that exist while a fact's hidden event, session or space awaits erasure."""
+    tenant, stream, subject = headers["tenant"], headers["stream"], headers["ce_subject"]
+    item = name_item(stream, subject)
+    if item == "event":  # An event keeps its row until it is erased.
+        return [keys.event(tenant, own_id(stream), sequence_of(subject))]
+    return [keys.hidden_key(tenant, item, own_id(stream))] if item in {"session", "space"} else []
 
 
 def name_kinds(entry: HistoryEntry, payload: Payload | None) -> set[str]:

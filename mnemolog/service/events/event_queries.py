@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pydantic_core import to_json
-
+from mnemolog.domain.integrity.canonical_json import dumps_fast
 from mnemolog.domain.ports.queries import EventFilter, PageEnd, SessionRow
 from mnemolog.domain.ports.storage import NO_END
 from mnemolog.domain.values.conditions import Condition
@@ -30,9 +29,7 @@ from mnemolog.service.events.models import (
 )
 from mnemolog.service.models import parse_request
 from mnemolog.service.paging import ROWS_AT_ONCE, parse_cursor
-from mnemolog.service.streamed import Chunks
-
-_CHUNK_BYTES = 1 << 20
+from mnemolog.service.streamed import Chunks, encode_page
 
 
 class EncodedEvents(NamedTuple):
@@ -42,15 +39,9 @@ class EncodedEvents(NamedTuple):
     next: str | None
     beyond_end: bool = False
 
-    async def encode(self) -> Chunks:
-        """Yield the page's JSON in pieces, because the gateway would copy one piece several times."""
-        chunk = bytearray(b'{"items":[')
-        for number, item in enumerate(self.items):
-            if len(chunk) > _CHUNK_BYTES:
-                yield bytes(chunk)
-                chunk.clear()
-            chunk += b"," + item if number else item
-        yield b"%b],%b" % (bytes(chunk), to_json({"next": self.next, "beyond_end": self.beyond_end})[1:])
+    def encode(self) -> Chunks:
+        """Return the page's JSON."""
+        return encode_page("items", self.items, {"next": self.next, "beyond_end": self.beyond_end})
 
 
 class EventSelection(NamedTuple):
@@ -108,7 +99,7 @@ async def list_events(queries: StoreQueries, selection: EventSelection, request:
     newest_first, limit = request.order == "newest", request.last or request.limit
     search = await open_search(queries, selection, limit + 1, request.order, from_end=request.last is not None)
     items: list[bytes] = []
-    cursor = await visit_matches(search, lambda found: items.append(to_json(_describe(found))), limit)
+    cursor = await visit_matches(search, lambda found: items.append(dumps_fast(_describe(found))), limit)
     if request.last is not None:
         if cursor is not None and len(items) < request.last:
             raise _explain_unfinished_last(request)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import Any
@@ -31,7 +32,7 @@ def read_backwards(feed: LogChanges, change_filter: ChangeFilter = ACME, limit: 
     while True:
         page = asyncio.run(feed.page(change_filter, before, limit))
         assert len(page.entries) <= limit
-        found += page.entries
+        found += map(json.loads, page.entries)
         if page.before is None:
             return found
         before = page.before
@@ -42,6 +43,6 @@ def read_forwards(feed: LogChanges, after: str, change_filter: ChangeFilter = AC
 
     async def collect() -> list[tuple[str, Any]]:
         async with aclosing(feed.follow(change_filter, after, live=False)) as following:
-            return [(change.cursor, change.entry) async for change in following if change.entry is not None]
+            return [(change.cursor, json.loads(change.entry)) async for change in following if change.entry]
 
     return asyncio.run(collect())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import time
 from contextlib import ExitStack, nullcontext, redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -131,7 +132,7 @@ class FolderStore(Store):
             page = self.wait(feed.poll(ChangeFilter(LOCAL), cursor, 1_000))
         except StartAgain as error:
             return {"reason": "start-again", "detail": str(error)}
-        return {"entries": page.entries, "latest": page.after}
+        return {"entries": list(map(json.loads, page.entries)), "latest": page.after}
 
     def _open(self) -> None:
         self.memory = Memory(self._folder, **self._options)

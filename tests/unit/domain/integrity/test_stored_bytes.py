@@ -16,6 +16,7 @@ from mnemolog.domain.catalogue import COMMANDS, FACTS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.schema import dump_given, share_given
 from tests.support.effort import scale_examples
 from tests.support.random_models import FLOATS, make_float, make_integer, make_value
 
@@ -36,6 +37,13 @@ def test_guarantee_7_every_fact_type_is_sealed_with_the_bytes_of_earlier_release
             fact, record = codec.seal(Draft("acme/memory/id", "id", payload, None), context, **place)
             body = payload.model_dump(exclude_unset=True)
             assert record.value == encode({"salt": fact.salt.hex(), "digest": None, "body": body}), name
+
+
+def test_sharing_a_facts_fields_gives_the_same_json_as_copying_them():
+    for name, kind in FACTS.items():
+        random = Random(name)
+        for payload in (make_value(kind, random) for _ in range(10)):
+            assert encode(share_given(payload), sort_keys=True) == encode(dump_given(payload), sort_keys=True), name
 
 
 def test_guarantee_3_every_part_has_the_digest_of_earlier_releases():

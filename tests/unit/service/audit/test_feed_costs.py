@@ -13,7 +13,7 @@ from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.fact_lists import of_tenant
 from mnemolog.domain.values.streams import own_id
 from mnemolog.service import paging
-from mnemolog.service.audit import change_feed, event_types, newest_first
+from mnemolog.service.audit import change_feed, event_types, feed_batches, newest_first
 from tests.support.audit.feeds import ACME, open_feed, read_backwards, read_forwards
 from tests.support.doubles.log import MemoryLog
 from tests.support.pipeline import Pipeline
@@ -52,7 +52,7 @@ class Session:
         feed = open_feed(self.pipeline)
         self.pipeline.log.records_read = 0
         page = asyncio.run(read(feed))
-        return [entry["what"] for entry in page.entries], self.pipeline.log.records_read
+        return [entry["what"] for entry in map(json.loads, page.entries)], self.pipeline.log.records_read
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_the_type_filter_matches_a_plain_list_for_any_batch_size(batch, monkeypa
 
 def test_appends_of_other_types_are_not_decoded(monkeypatch):
     feed = open_feed(Session(50).pipeline)
-    for module in (change_feed, event_types):
+    for module in (feed_batches, event_types):
         monkeypatch.setattr(module, "decode_fact", None)
     assert read_backwards(feed, of_type("refund")) == []
 
@@ -157,10 +157,11 @@ def test_a_page_ends_at_its_size_limit_in_both_directions(partitions, page_bytes
         forwards.append(asyncio.run(feed.poll(ACME, forwards[-1].after, 100)))
 
     for pages in (backwards, forwards):
-        events = [entry for page in pages for entry in page.entries if entry["what"] == "event-appended"]
+        entries = [json.loads(entry) for page in pages for entry in page.entries]
+        events = [entry for entry in entries if entry["what"] == "event-appended"]
         assert sorted(entry["fields"]["body"]["number"] for entry in events) == list(range(12))
         for page in pages:
-            size = len(json.dumps(page, ensure_ascii=False, separators=(",", ":")).encode())
+            size = len(b",".join(page.entries) + json.dumps(page._replace(entries=[])).encode())
             assert size <= page_bytes or len(page.entries) <= 1
 
 
@@ -187,6 +188,57 @@ def test_the_newest_page_buffers_few_large_records(monkeypatch):
     assert offsets == sorted(set(offsets), reverse=True)
     assert len(offsets) == len(read_backwards(feed)) + 3  # The feed leaves out each user's salt.
     assert max(batches) <= 10_000
+
+
+@pytest.mark.parametrize("is_backwards", [False, True])
+@pytest.mark.parametrize(
+    "change_filter",
+    [ACME, ACME._replace(for_copy=True), ACME._replace(kinds=frozenset({"memory-added"})), of_type("order.shipped")],
+    ids=["all", "copy", "no match", "type"],
+)
+def test_little_is_decoded_before_other_requests_get_a_turn(change_filter, is_backwards, monkeypatch):
+    """Large facts come first, and then small updates whose rows are large."""
+    monkeypatch.setattr(feed_batches, "_BATCH_BYTES", 20_000)
+    monkeypatch.setattr(event_types, "_STEP_BYTES", 20_000)
+    session = Session(30)
+    for fields in ({"body": {"text": "x" * 10_000}}, {"type": "refund"}):
+        for sequence in range(30):
+            session.update(sequence, **fields)
+    feed, store, decoded = open_feed(session.pipeline), session.pipeline.store, [0]
+
+    def count(decode, measure):
+        def counting(stored, *arguments, **options):
+            decoded[-1] += measure(stored)
+            return decode(stored, *arguments, **options)
+
+        return counting
+
+    monkeypatch.setattr(feed_batches, "decode_fact", count(feed_batches.decode_fact, lambda record: len(record.value)))
+    monkeypatch.setattr(store, "decode", count(store.decode, len))
+
+    async def read_beside_another_task():
+        reading = feed.page(change_filter, None, 100) if is_backwards else feed.poll(change_filter, "start", 100)
+        task = asyncio.create_task(reading)
+        while not task.done():
+            decoded.append(0)
+            await asyncio.sleep(0)
+        return map(json.loads, task.result().entries)
+
+    versions = [entry["version"] for entry in asyncio.run(read_beside_another_task()) if "event" in entry["what"]]
+    assert versions == ([] if change_filter.kinds else sorted(range(1, 91), reverse=is_backwards))
+    assert max(decoded) < 70_000 < sum(decoded)
+
+
+def test_a_page_for_a_copy_is_small_and_says_that_more_follow(monkeypatch):
+    monkeypatch.setattr(change_feed, "_COPY_PAGE_BYTES", 20_000)
+    feed, for_copy = open_feed(store_large_events(1)), ACME._replace(for_copy=True)
+    pages = [asyncio.run(feed.poll(for_copy, "start", 100))]
+    while pages[-1].has_more:
+        pages.append(asyncio.run(feed.poll(for_copy, pages[-1].after, 100)))
+
+    entries = [json.loads(entry) for page in pages for entry in page.entries]
+    assert [entry["event"]["body"]["number"] for entry in entries if "event" in entry] == list(range(12))
+    assert max(len(b"".join(page.entries)) for page in pages) < 30_000
 
 
 def test_an_idle_poll_reads_one_record_even_after_an_erasure():
