@@ -1,12 +1,13 @@
-r"""Rule out most documents that cannot meet a condition by their JSON text, without parsing them.
+r"""Skip most documents that cannot match a condition by searching their JSON text, which is faster than parsing it.
 
-A *clue* is something that the text of every match must have. The condition itself decides about the documents that have
-all clues. The clues must allow for every rule in `domain/values/conditions.py`, and rely on the following:
+A *clue* is something that every matching document's text must contain, such as `"refund"` for `{"tool": "refund"}`.
+Documents that contain all clues are then parsed and checked against the condition. The clues must allow for every rule
+in `domain/values/conditions.py`, and rely on the following:
 
 1. Stores keep compact JSON, which escapes only quotes, backslashes and control characters, one at a time.
 2. Equal strings have equal JSON, unless they are times.
-3. A number has many spellings, so it is read from the text after its key. Rounding keeps the order of numbers but can
-   make them equal, so the bounds are inclusive.
+3. A number can be written in many ways, such as 10 or 1e1, so we parse the text after its key instead of searching for
+   it. Rounding can make two numbers equal, so the bounds are inclusive.
 4. The substring operators also decode the escapes in a string. Apart from `\u`, an escape only stands for a quote, a
    slash, a backslash or a control character. So the text between those is stored as it is, unless `\u` occurs.
 5. Case folding neither changes nor produces those characters, so it can be applied to the JSON.
@@ -34,7 +35,7 @@ _NUMBER_OR_LIST = rb"(?=(-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\[))"  # the 
 
 @dataclass(frozen=True, slots=True)
 class _Text:
-    """A substring of the JSON, or of the case-folded JSON."""
+    """A clue that requires a substring in the JSON, or in its case-folded form."""
 
     text: str
     is_folded: bool = False
@@ -42,7 +43,7 @@ class _Text:
 
 @dataclass(frozen=True, slots=True)
 class _Number:
-    """A number within inclusive bounds, or any list, right after the text of a key."""
+    """A clue that requires a key to be followed by a number within inclusive bounds, or by a list."""
 
     key: str
     low: float
@@ -51,7 +52,7 @@ class _Number:
 
 @dataclass(frozen=True, slots=True)
 class _Either:
-    """All the clues of at least one option."""
+    """A clue that requires all the clues of at least one option."""
 
     options: tuple[tuple[_Clue, ...], ...]
 
@@ -62,14 +63,14 @@ r"""How JSON stores a string that contains `\u`."""
 
 
 def list_required_texts(condition: Condition) -> list[str]:
-    """Return substrings of the JSON of all metadata that meets a condition, for a store to search for."""
+    """Return substrings that the JSON of all matching metadata must contain, so that a store can search for them."""
     return [clue.text for clue in _list_clues(condition, None) if isinstance(clue, _Text) and not clue.is_folded]
 
 
 def build_prefilter(condition: Condition | None, fields: Collection[str]) -> Prefilter | None:
     """Return a prefilter for stored rows, or None if it could not reject any.
 
-    `fields` are the document's fields whose values are stored in the row. Their names need not be.
+    `fields` lists the document's fields whose values are stored in the row, possibly under other names.
     """
     clues = _list_clues(condition, fields) if condition else []
     return _compile_all(clues) if clues else None
@@ -95,7 +96,7 @@ def _list_comparison_clues(test: Comparison, *, has_stored_key: bool) -> list[_C
     if test.spelling is None:
         return by_value + ([] if name is None else [_Text(f'{name}":')])
 
-    # An operator without its dollar sign may be the rest of the key.
+    # An operator without its dollar sign, such as "in", may instead be the last part of the key.
     as_key = _list_value_clues(_encode_last_step(test.spelling), "$in", test.values)
     return _join_options([by_value, as_key]) + ([_Text(name)] if name else [])
 
@@ -126,7 +127,7 @@ def _list_value_clues(name: str | None, how: str, values: Sequence[Scalar]) -> l
 
 
 def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
-    """Return the clues of a document that has all the clues of at least one option."""
+    """Return the clues for an `$or`, which a document meets if it has all the clues of one option."""
     if not options:
         return []
     shared = [clue for clue in options[0] if all(clue in option for option in options)]
@@ -135,7 +136,10 @@ def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
 
 
 def _compile_all(clues: Iterable[_Clue]) -> Prefilter:
-    """Return a test for all clues. Most rows fail the first, so it runs without a generator, which doubles the cost."""
+    """Return a function that tests all clues.
+
+    Most rows fail the first clue, so it is tested separately. Using a generator for it would double the cost.
+    """
     first, *others = map(_compile, clues)
 
     def has_all(stored: bytes) -> bool:

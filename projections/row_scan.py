@@ -1,8 +1,8 @@
-"""Scan several indexes as one, without decoding their rows, and leave out those that a prefilter rejects.
+"""Scan several indexes in merged order without decoding their rows, skipping those that a prefilter rejects.
 
-1. The caller must be able to count all the work, and to continue after it. So the last entry of each step is always
-   returned, without its row if that was rejected, and its size includes all the rows that the step has left out.
-2. The steps of all indexes together are limited in bytes, except that each returns at least one row.
+1. The last entry of each step is always returned, so that the caller can continue after it. If the prefilter rejected
+   that entry, it has no row. Its size includes all rejected rows, so that the caller can count the work.
+2. The steps of all indexes share one limit in bytes, but each step returns at least one row.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from mnemolog.projections.scans import evaluate_in_turn
 
 _STEP_BYTES = 256 << 10
 _ALL_STEPS_BYTES = 4 << 20
-"""The limit of rule 2. Like the limit on a request's work, it is divided by the number of comparisons."""
+"""The bytes that all steps may read together. This is divided by the number of comparisons in the condition."""
 _BATCH_BYTES = 1 << 20
 _PREFILTER_SPEEDUP = 16
-"""A prefilter is at least this many times as fast as a condition that has to walk through the same bytes."""
+"""A conservative estimate of how much faster a prefilter is than evaluating the condition on the same bytes."""
 
 ScannedRow = tuple[int, str, bytes | None, int]
-"""Score, key, stored row, and the bytes that were read for it (rule 1)."""
+"""An entry's score, key and stored row, and the number of bytes that were read to reach it."""
 
 
 class ScanRange(NamedTuple):
-    """The entries that follow `after`, up to the first whose score is not in `scores`."""
+    """The range of entries after `after`, which ends at the first entry whose score is outside `scores`."""
 
     sources: Sequence[Source]
     after: Place | None
@@ -41,7 +41,7 @@ class ScanRange(NamedTuple):
 class RowScan:
     """Reads a range in batches. `expected` estimates how many rows the caller needs.
 
-    With `where`, the caller must have its tenant's turn (`scans.py`) while it reads.
+    If there is a `where`, the caller must hold its tenant's turn while reading (see `scans.take_turn`).
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class RowScan:
         while len(entries) < count and size < _BATCH_BYTES and (more := await self._merged.read(count - len(entries))):
             entries += more
             if (added := sum([entry[3] for entry in more])) > self._step_bytes // 2:
-                await asyncio.sleep(0)  # A data folder's reads never yield by themselves.
+                await asyncio.sleep(0)  # Let other tasks run, because reading from a data folder never yields.
             size += added
         return entries
 
@@ -94,7 +94,7 @@ class RowScan:
 
 
 def _apply_prefilter(prefilter: Prefilter, rows: Sequence[StoredEntry], size: int) -> list[ScannedRow]:
-    """Return the entries of a step that has `size` bytes, according to rule 1."""
+    """Drop a step's rejected rows, but keep its last entry, which accounts for the rest of the `size` bytes."""
     *earlier, (last_score, last_key, last) = rows
     kept: list[ScannedRow] = [(score, key, stored, len(stored)) for score, key, stored in earlier if prefilter(stored)]
     return [*kept, (last_score, last_key, last if prefilter(last) else None, size - sum(entry[3] for entry in kept))]

@@ -1,8 +1,9 @@
 """Evaluate callers' conditions so that one tenant's scans do not delay another tenant's requests.
 
-1. A tenant's scans take turns, one piece of work at a time. However many it starts, they load the process like one.
-2. A costly piece runs in a thread of its own. It neither blocks the event loop nor occupies the shared thread pool,
-   which exports and searches need.
+1. Each tenant runs only one piece of scanning work at a time, so starting many scans at once causes no more load than
+   one.
+2. Expensive work runs in a separate thread, so that it blocks neither the event loop nor the shared thread pool that
+   exports and searches use.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.stores.matching import fits, read_metadata
 
 _INLINE_COST = 1 << 15
-"""Up to this many bytes times comparisons take a few milliseconds at most, so starting a thread is not worth it."""
+"""Scans up to this cost, in bytes times comparisons, run on the event loop, since a thread would take longer."""
 _T = TypeVar("_T")
 _turns: WeakValueDictionary[tuple[asyncio.AbstractEventLoop, str], asyncio.Lock] = WeakValueDictionary()
 
 
 def take_turn(where: Condition | None) -> AbstractAsyncContextManager[Any]:
-    """Wait for the turn of the tenant that sent a condition. Turns cannot be nested."""
+    """Wait until no other scan by the condition's tenant is running. Calls must not be nested."""
     if where is None or where.tenant is None:
         return nullcontext()
     return _turns.setdefault((asyncio.get_running_loop(), where.tenant), asyncio.Lock())
@@ -49,7 +50,8 @@ async def evaluate_in_turn(where: Condition | None, size: int, work: Callable[[]
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:
-        await asyncio.wait([running])  # A thread cannot be stopped, so keep the turn and any locks until it ends.
+        # A thread cannot be cancelled, so keep the tenant's turn and any locks until it has finished.
+        await asyncio.wait([running])
         raise
 
 

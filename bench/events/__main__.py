@@ -3,7 +3,8 @@
 1. Each figure is the CPU time of the client, plus that of any server, Redis and broker. The sides take turns.
 2. The peer is the `eventsourcing` package with a Python filter. It has no checksums, hash chain or erasure.
 3. Every answer is compared with a plain filter over the input.
-4. The exit code is 1 if Redis sends more than twice as much for one query for all events as for reading user by user.
+4. The exit code is 1 if one query for all events makes Redis send more than twice as many bytes as reading the same
+   events user by user.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def _print_row(*cells: str) -> None:
 
 
 def _measure(workload: Workload, events: int, options: argparse.Namespace) -> bool:
-    """Print the rows for one size, and return whether the goal for bytes was met."""
+    """Print the rows for one store size, and return whether Redis sent few enough bytes."""
     checkouts = {OURS: ROOT} | ({_RELEASE: options.release.resolve()} if options.release else {})
     answers = workload.list_answers() | {FIRST_EVENTS: min(events, 50)}
     is_wanted = re.compile(options.only).search

@@ -29,7 +29,7 @@ class Session(Aggregate):  # type: ignore[misc] # the package is only installed 
 
 
 class EventStore:
-    """The calls that the tasks need."""
+    """Stores and reads events with the `eventsourcing` package."""
 
     def __init__(self, path: str) -> None:
         self._app = Application(env={"PERSISTENCE_MODULE": "eventsourcing.sqlite", "SQLITE_DBNAME": path})

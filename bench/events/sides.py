@@ -21,7 +21,7 @@ FIRST_EVENTS, VERIFY = "`events --limit 50`", "`audit verify`"
 
 
 class Side(Protocol):
-    """Runs tasks by name."""
+    """One of the compared systems, which runs tasks by name."""
 
     @property
     def tasks(self) -> Collection[str]:
@@ -34,7 +34,10 @@ class Side(Protocol):
 
 
 class Program:
-    """A process of `bench.events.tasks`, which `exits` stops. Without a checkout, it runs the peer."""
+    """Runs tasks in a `bench.events.tasks` process, which is stopped when `exits` closes.
+
+    Without a checkout, the process uses the `eventsourcing` package instead of mnemolog.
+    """
 
     def __init__(
         self,
@@ -90,11 +93,14 @@ class Shell:
 
 
 def make_environment(checkout: Path, settings: Mapping[str, object] | None = None) -> dict[str, str]:
-    """Return the variables for a checkout's processes. They may cache bytecode, as an installed package does."""
+    """Return the environment for a checkout's processes.
+
+    Bytecode caching is enabled, so that they start as fast as an installed package.
+    """
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("MNEMOLOG_")}
     inherited.pop("PYTHONDONTWRITEBYTECODE", None)
     own = {f"MNEMOLOG_{name.upper()}": str(value) for name, value in {"model": "hashing", **(settings or {})}.items()}
-    # Without a safe path, `python -m` would prefer the mnemolog in the current folder.
+    # Enable Python's safe path, or `python -m` would import the mnemolog in the current folder.
     return inherited | own | {"PYTHONPATH": str(checkout), "PYTHONSAFEPATH": "1"}
 
 

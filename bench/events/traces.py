@@ -81,7 +81,7 @@ def choose_rare_word(traces: Sequence[Sequence[Json]]) -> str:
 
 
 def list_scans(trace_id: str, word: str) -> dict[str, Scan]:
-    """Return the measured conditions by name. Only the last one has no prefilter."""
+    """Return the measured conditions by name. The last one is the only one that a prefilter cannot speed up."""
     return {
         "where, trace id": Scan({"body.trace_id": trace_id}, lambda body: body["trace_id"] == trace_id),
         "where, $icontains": Scan(

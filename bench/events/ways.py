@@ -1,4 +1,4 @@
-"""Set up the sides for each way to reach the events. Stores are filled once, and reused by later runs."""
+"""Set up the compared systems for Python, HTTP, the shell and Kafka. Stores are filled once, and then reused."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Setup(NamedTuple):
     checkouts: Mapping[str, Path]
     partitions: int
     for_writing: bool
-    """If set, the sides get empty stores, so that the filled ones stay as they are."""
+    """If set, each system gets an empty store, so that the writes don't change the stores that are reused."""
 
 
 def open_python(exits: ExitStack, setup: Setup) -> dict[str, Side]:
@@ -70,7 +70,10 @@ def open_shell(exits: ExitStack, setup: Setup) -> dict[str, Side]:
 
 
 def open_kafka(exits: ExitStack, setup: Setup) -> dict[str, Side]:
-    """Run a gateway of each version. Workers only run while events are written, so that their polls do not count."""
+    """Run a gateway for each version.
+
+    Workers are stopped once the events are written, so that their idle polling is not measured.
+    """
     broker = start_broker(exits, setup)
     sides: dict[str, Side] = {}
     for name in setup.checkouts:
@@ -182,7 +185,7 @@ def _prepare_folder(exits: ExitStack, setup: Setup, name: str) -> Path:
 
 
 def _prepare_store(exits: ExitStack, setup: Setup, name: str, open_store: Callable[[ExitStack, Path], Program]) -> Path:
-    """Return the path of a store. One that an interrupted run has left half full gives wrong answers."""
+    """Return the path of a store. If an interrupted run left it half full, its queries give wrong answers."""
     if setup.for_writing:
         return Path(exits.enter_context(tempfile.TemporaryDirectory(dir=setup.workload.folder)), name)
     path = setup.workload.folder / name

@@ -17,7 +17,7 @@ APPEND, APPEND_RUNS = "100 single appends", "20 runs, one batch each"
 WRITES = (APPEND, APPEND_RUNS)
 FOLLOWED, PAGE_COUNT = 10_000, 50
 Answer = Counter[str] | int
-"""The span ids of the events that were found, or the counts by type. If any events will do, only their number."""
+"""The expected span ids or counts by type. For a task that may return any events, this is just their number."""
 
 
 class Workload:
@@ -54,7 +54,10 @@ class Workload:
         return {APPEND: singles, APPEND_RUNS: runs}
 
     def list_answers(self) -> dict[str, Answer]:
-        """Return the right answers. The feed's pages have none, because other facts take up some of their room."""
+        """Return the expected answer to each task.
+
+        The feed's pages are not checked, because they also contain facts other than events.
+        """
         runs = list(self.read_runs())
         events = [event for run in runs for event in run.events]
         answers: dict[str, Answer] = {

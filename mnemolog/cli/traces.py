@@ -36,7 +36,10 @@ class TraceFilter:
         return is_match
 
     def report_untraced(self) -> None:
-        """Say on standard error how many records could not be compared, so that no match is not taken for proof."""
+        """Report on standard error how many records the filter could not check.
+
+        Otherwise, an empty result would look like proof that no such record exists.
+        """
         if self._untraced:
             sys.stderr.write(
                 f"mnemolog: left out {format_count(self._untraced, 'record')} whose sender and id are unknown, because"

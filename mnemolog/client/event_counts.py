@@ -24,7 +24,7 @@ class EventTally:
         if not isinstance(names, Sequence) or not all(isinstance(name, str) and name.isidentifier() for name in names):
             message = 'by: must be a name or a list of names, such as ["type", "day"]'
             raise Invalid(message)
-        # Python cannot tell the name of the local time zone, so local days are built from quarter hours.
+        # Python doesn't know the local time zone's name, so we ask for quarter hours and add them up into local days.
         day = "day" if filters.get("timezone") else "quarter_hour"
         self._fields = [day if name == "day" else name for name in names]
         self._is_single = isinstance(by, str)

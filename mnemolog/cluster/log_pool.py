@@ -1,10 +1,11 @@
 """Reuse Kafka connections between requests, because connecting costs more than reading a page.
 
 1. A log is lent to one request at a time, so requests never move each other's readers.
-2. A borrowed log remembers no records and no ends from earlier requests. It therefore notices lost records and replaced
-   brokers exactly as a new one would.
+2. A borrowed log keeps no records or end offsets from earlier requests, so it notices lost records and replaced brokers
+   just as a new connection would.
 3. A log is only reused if its request has succeeded. After an error or a cancellation, the next request connects again.
-4. The most recently used log is lent first, so the surplus from a burst of requests stays idle until it is closed.
+4. The most recently used log is lent first. Any extra logs from a burst of requests therefore stay idle, and are
+   eventually closed.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class LogPool:
                 log.reset_reads()
                 self._idle[log] = asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._discard, log)
             else:
-                # A request is cancelled when its client leaves, which must not interrupt the closing.
+                # Shield the close, because a request is cancelled when its client disconnects.
                 await asyncio.shield(self._discard(log))
 
     async def aclose(self) -> None:

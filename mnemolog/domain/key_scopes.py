@@ -1,7 +1,7 @@
 """Scope an idempotency key to one user, before a command id is derived from it (ADR 0071).
 
-The sequencer cannot tell whose data an erased command wrote, so it takes any similar command with the same id for a
-retry. A scoped key gives each user different ids.
+Once data is erased, the sequencer no longer knows whose it was, so it treats any similar command with the same id as a
+retry. Scoping the key gives each user different ids, even if they all number their requests from 1.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from mnemolog.domain.values.schema import ID_LIMIT, Command
 
 
 def make_prefix(scope: str) -> str:
-    """Return the text that precedes each key of a scope. The length keeps one name from ending inside another."""
+    """Return the prefix for a scope's keys. It includes the name's length, so that "an" and "ann" cannot collide."""
     return f"{len(scope)}\n{scope}\n"
 
 
 def find_scope(command: Command) -> str | None:
     """Return the user that a command names, or else the id of its target. A command for the whole tenant has neither.
 
-    An id stands in for its owner, who can no longer be looked up when a deletion is retried.
+    We use the item's id instead of its owner's name, because the owner cannot be looked up when a deletion is retried.
     """
     if isinstance(command, CreateSession):
         return command.parts[0].participants[0]

@@ -72,9 +72,11 @@ class _RouteBelowUser(Route):
 
 
 def confirm_name(request: Request) -> None:
-    """Raise ServiceError unless the name in the path matches its repetition, which a user's name must have.
+    """Raise ServiceError unless the name in the path matches the one in the header or query.
 
-    This removes a confirming `user` from the query, so that routes do not take it for an argument.
+    Repeating the name is required for users, and optional otherwise.
+
+    This also removes `user` from the query, so that routes don't mistake it for an argument.
     """
     user = request.path_params.get("user")
     header = _read_name(request.headers)

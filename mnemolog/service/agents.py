@@ -36,6 +36,6 @@ async def find_other_agents(ports: Ports, kind: Kind, scopes: Sequence[Scope]) -
     """Explain an empty result by naming the agents that have data about the user, but were not searched."""
     try:
         agents = await ports.queries.list_agents(scopes[0].tenant, kind, scopes[0].invoker, MOST_SEARCHED_AGENTS)
-    except Unavailable:  # A search must not depend on other agents' partitions.
+    except Unavailable:  # The names are only a hint, so don't fail if another agent's partition is unavailable.
         return ()
     return tuple(agent for agent in agents if all(agent != scope.agent for scope in scopes))

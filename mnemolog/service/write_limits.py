@@ -1,7 +1,7 @@
 """Enforce a credential's limits on what it writes: the roles `reader` and `appender`, and a token's agent.
 
-The guard calls this for every command, whichever route it came from. A command that is not known to be harmless is
-refused, so a new kind of command is unavailable to limited credentials until it is classified here.
+The guard calls this for every command, whichever route it came from. Unknown commands are refused by default, so
+limited credentials cannot use a new command until it is classified here.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from mnemolog.service.errors import not_found_error
 
 
 def limit_to_adding(principal: Principal, command: Command) -> Command:
-    """Return an appender's command in a form that cannot replace anything. Raises ServiceError if there is none."""
+    """Return an appender's command, changed if necessary so that it cannot replace anything.
+
+    Raises ServiceError if the command does more than add data.
+    """
     # Learning and imports add data too, but they also change existing memories.
     principal.require_writing(only_adds=command.ADDS and command.SENDER == "agent")
     if not isinstance(command, PutMemory):

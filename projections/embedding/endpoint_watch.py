@@ -30,7 +30,7 @@ class EndpointWatch:
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Watch one call of the model. Use this on an event loop."""
+        """Record whether the enclosed call to the model succeeds in time. This must run on an event loop."""
         reason = f"the embeddings endpoint did not respond within {self._seconds:g} s"
         timer = asyncio.get_running_loop().call_later(self._seconds, self._record_fault, reason)
         try:

@@ -1,7 +1,8 @@
 """Random aliases for the owners in an embedded index, so that no hash of an erased user's name stays in its files.
 
-An owner's digest would confirm a guessed name, and the engine can never overwrite a payload. Points therefore store a
-random alias, and only one small file of ours maps digests to aliases.
+A hash of the owner's name would let someone confirm a guess, and Qdrant's engine never overwrites a payload. Points
+therefore store a random alias instead. Only our own small file maps the hashes to aliases, and we can rewrite that
+file.
 
 1. An alias is flushed to disk before the first point that uses it.
 2. The file is rewritten without the owners who have no points left, which makes their aliases meaningless.
@@ -41,7 +42,7 @@ class Aliases:
         return self._file.exists()
 
     def find(self, digest: str) -> str:
-        """Return an owner's alias. For an unknown owner, return an empty string, which no point has."""
+        """Return an owner's alias, or an empty string for an unknown owner, which matches no point."""
         return self._by_digest.get(digest, "")
 
     def list_digests(self) -> dict[str, str]:
@@ -54,7 +55,7 @@ class Aliases:
         if not added:
             return
         with self._file.open("ab") as file:
-            file.truncate(len(self._by_digest) * _RECORD_BYTES)  # Drop what an interrupted write has left.
+            file.truncate(len(self._by_digest) * _RECORD_BYTES)  # Drop any partial record from an interrupted write.
             file.write(_encode(added))
             file.flush()
             os.fsync(file.fileno())

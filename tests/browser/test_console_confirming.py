@@ -72,7 +72,7 @@ def test_the_second_click_on_preview_applies_nothing(tab, memory, action):
     tab.click("Undo…" if action == "undo" else "Forget one thing…")
     if action == "forget":
         tab.write("6666")
-    # Press the new button in the moment in which it appears, as a second single click would.
+    # Click the new button as soon as it appears, as the second click of a double click would.
     press = f"() => /^(Erase|Apply)/.test({BUTTON}.textContent) && !window.pressed && (pressed = 1, {BUTTON}.click())"
     tab.eval(f"new MutationObserver({press}).observe(document.querySelector('dialog'), {{ childList: true }})")
     tab.click("Preview")
@@ -265,7 +265,7 @@ def test_a_dialog_closes_when_the_session_has_ended(browser, house, memory):
     preview_forgetting(tab, "leaver", "4821")
     tab.see("Erase 1 memory")
     tab.eval("fetch('console/api/session', {method: 'DELETE', headers: {'x-console': '1'}}).then(() => 0)")
-    # The page may notice by itself. Otherwise it does when the button is pressed.
+    # The page may notice the change by itself, or only when the button is pressed.
     tab.until("(document.querySelector('dialog .danger')?.click(), document.body.innerText.includes('Sign in to'))")
     assert "4821" not in tab.text()
     tab.ask("Page.close")
@@ -295,7 +295,7 @@ def test_a_double_click_opens_one_dialog(tab, memory):
 
 
 def test_a_double_click_loads_older_erasures_once(tab):
-    """The server's two pages are replaced, because a second page needs over a hundred erasures."""
+    """The server's responses are faked, because a real second page would need over a hundred erasures."""
 
     def answer_with(identifier, next_cursor):
         item = {"id": identifier, "kind": "person", "time": "2026-01-01T00:00:00Z", "actor": "a", "things": 1}
@@ -342,7 +342,7 @@ def test_a_lost_response_is_reported_as_what_happened(tab, memory):
 
 
 def test_a_condition_is_never_rounded(tab, memory):
-    """Rounded, the first condition would select the neighbouring id, and the second the rate 0.1."""
+    """If the numbers were rounded, the first condition would match a different id, and the second the rate 0.1."""
     memory.add("Even.", user="digits", metadata={"id": 2**53, "rate": 0.1})
     memory.add("Odd.", user="digits", metadata={"id": 2**53 + 1})
     visit(tab, "person/digits")

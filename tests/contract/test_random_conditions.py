@@ -116,7 +116,7 @@ def stored(store):
     """Return a pipeline, and the documents that it has stored both as metadata and as bodies."""
     rng, pipeline = random.Random(1), Pipeline(1 if isinstance(store, SqliteStore) else 4)
     documents = [make_object(rng, 3) for _ in range(40)]
-    # Large documents contain nearly every key, so only small ones put a store's prefilter to the test.
+    # Add small documents too, because large ones contain nearly every key and so always pass the prefilter.
     documents += [{key: rng.sample(SCALARS, 2)} for key in KEYS * 2]
     for number, document in enumerate(documents):
         pipeline.decide(commands.add_memory(str(number), metadata=document), "acme")

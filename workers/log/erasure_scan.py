@@ -1,7 +1,8 @@
-"""Find the erasures of users in the command log, to withhold the traces of their earlier records.
+"""Find user erasures in the command log, so that the senders and ids of those users' records can be hidden.
 
-No fact keeps an erased user's name. The command that requested the erasure does, and the log retains that command for
-longer than any record before it. All such commands of a tenant are in one partition.
+No fact keeps an erased user's name, but the command that requested the erasure does. That command is newer than the
+user's records, so the log retains it for longer than any of them. All of a tenant's erasure commands are in one
+partition.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _PAGE_RECORDS = 2_000
 
 
 class ErasureScan:
-    """Reads the commands that follow the oldest trace. It reads each command once, and raises Unavailable."""
+    """Scans the commands since the oldest traced record for erasures, reading each only once. Raises Unavailable."""
 
     def __init__(self, log: Log, partitions: int) -> None:
         self._log = log
@@ -28,7 +29,7 @@ class ErasureScan:
         self._erasures: list[PersonErasure] = []
 
     async def find(self, traces: Collection[Trace]) -> Sequence[PersonErasure]:
-        """Return a list that includes every erasure that may concern these traces."""
+        """Return all erasures that might apply to these traces, and possibly some others."""
         times: dict[int, list[int]] = defaultdict(list)
         for trace in traces:
             for partition in self._list_partitions(trace.sender.tenant):
@@ -38,17 +39,18 @@ class ErasureScan:
         return self._erasures
 
     async def withhold(self, traces: Collection[Trace]) -> list[Trace]:
-        """Return the traces in the same order, without anything that may be about an erased user."""
+        """Return the traces in the same order, hiding any sender or id that may identify an erased user."""
         erasures = await self.find(traces)
         return [withhold_erased(trace, erasures) for trace in traces]
 
     def _list_partitions(self, tenant: str | None) -> Sequence[int]:
-        if tenant is None or not tenant.isprintable():  # A rejected record can claim a name that cannot be hashed.
+        # A rejected record may contain an invalid tenant name, which we cannot hash.
+        if tenant is None or not tenant.isprintable():
             return range(self._partitions)
         return [partition_of(slot_of(tenant), self._partitions)]
 
     async def _scan(self, partition: int, since: int) -> None:
-        """Extend the offsets that have been read, back to a time (µs) and up to the end."""
+        """Read any commands that haven't been scanned yet, from a time (µs) to the end of the partition."""
         first, end = await self._log.bounds(partition)
         scanned = self._scanned.get(partition, range(end, end))
         start = scanned.start

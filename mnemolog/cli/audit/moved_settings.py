@@ -1,6 +1,7 @@
 """Carry the sharing and retention settings along with an export, since they are not part of the log.
 
-A folder saves them. On Kafka each process has its own settings, so an import can only check that they were set.
+A data folder saves these settings. On Kafka, each process reads its own environment, so an import can only check that
+the variables are set.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def read_source_settings(export: Path) -> dict[str, Any] | None:
 
 
 def require_source_settings(source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
-    """Raise BadConfiguration unless each of the source's settings has been set, to whatever value."""
+    """Raise BadConfiguration unless the operator has set each of the source's settings. Any value is accepted."""
     # Only a folder uses `command_days`.
     if missing := [name for name in source if name not in {*named, "command_days"}]:
         variables = " ".join(f"MNEMOLOG_{name.upper()}={json.dumps(source[name])}" for name in missing)

@@ -1,7 +1,8 @@
 """Find the pages that contain a shared memory which was stored paragraph by paragraph, as 0.7.0 and earlier did.
 
-Such a memory has another key than the section that contains it, so it can only be recognised by its words. An import
-replaces it with that section. If it was corrected or retired, the section would undo that edit, so the page is refused.
+A stored paragraph has a different key from the section that now contains it, so we can only match them by their words.
+An import replaces the paragraph with that section. If someone has corrected or retired the paragraph, importing the
+section would undo their edit, so the page is refused.
 """
 
 from __future__ import annotations
@@ -66,14 +67,14 @@ class _PageWords:
 
 
 class EarlierForms:
-    """Compares memories of an earlier form with the pages of an import."""
+    """Finds the imported pages that contain memories which were stored one paragraph at a time."""
 
     def __init__(self, pages: PageUnits) -> None:
         self._words = {page: _PageWords(page, units) for page, units in pages.items()}
         self._pages_by_origin = {page.origin: page for page in pages}
 
     def find(self, entry: Entry) -> dict[Page, list[str]]:
-        """Return the pages that contain a memory of an earlier form, each with the keys of the units that do."""
+        """Return the pages that contain such a memory, each with the keys of the units that contain its text."""
         if entry.metadata.get(FORM) == BY_SECTION:
             return {}
 
@@ -87,7 +88,7 @@ class EarlierForms:
                 keys = words.find_keys(entry.text.removeprefix(name_subject(source)))
                 if keys or words.has_source(remove_headings(entry.text, entry.metadata.get("section"))):
                     found[page] = keys
-            # From another path, only a title or a file name shows that this is the same page.
+            # If the page was imported from another path, we can only recognise it by its title or file name.
             elif (FORM in entry.metadata or page.source == source) and (keys := words.find_keys(entry.text)):
                 found[page] = keys
         return found
@@ -106,7 +107,8 @@ def refuse_edited_pages(pages: PageUnits, stored: StoredUnits, report: ImportRep
             continue
         original = stored.recover_text(entry)
         for page in earlier.find(original):
-            if entry.key not in pages[page]:  # Otherwise the unit is unchanged, and the writer keeps the edit.
+            # If the key is still there, the unit hasn't changed, and the import will keep the edit.
+            if entry.key not in pages[page]:
                 refused.add(page)
                 report.add_problem(
                     f"{page.path} was not imported, because it would bring back {quote(original.text)}, which was"

@@ -1,6 +1,7 @@
 """Parse the JSON of a request or a published event, so that each number is stored exactly or refused.
 
-1. Only entry points use this. Stored commands are parsed with `canonical_json`, so they decide as they always have.
+1. Only entry points use this module. Stored commands are still parsed with `canonical_json`, so that replaying them
+   gives the same decisions.
 2. Tool results and a model's replies are never refused, because the tool or the model has already run. In them, a
    number that would be rounded becomes a string, and invalid text is repaired.
 """
@@ -36,7 +37,7 @@ _PLACES: dict[_Place, tuple[dict[str, _Place], _Place]] = {
     "caller's": ({}, "caller's"),
     "model's": ({}, "model's"),
 }
-"""For an object in each place, the places of certain keys, and the place of any other key."""
+"""Says where a parser is in a document: for each place, which place certain keys lead to, and where all others lead."""
 
 
 class _Inexact(str):
@@ -55,7 +56,9 @@ class _Members(list[tuple[str, Any]]):
 
 
 def repeats_key(raw: bytes | str, *, within: str | None = None) -> bool:
-    """Return whether valid JSON repeats a key in an object. Parsers keep only the last value, which widens a condition.
+    """Return whether any object in valid JSON has the same key twice.
+
+    Parsers keep only the last value, so a condition would silently lose one of its tests.
 
     With `within`, only check the top level and the value of that key.
     """
@@ -82,7 +85,7 @@ def quote_inexact_numbers(raw: bytes) -> bytes:
 def _decode(content: str) -> Any:
     try:
         return _EXACT.decode(content)
-    except InexactNumber:  # This is rare, so only now find out where such numbers are.
+    except InexactNumber:  # Inexact numbers are rare, so we only locate them after the fast parse has failed.
         return _settle(_MARKING.decode(content), "request")
 
 
@@ -92,7 +95,7 @@ def _mark_inexact(text: str) -> float | _Inexact:
 
 
 def _settle(value: Any, place: _Place) -> Any:
-    """Turn the marked numbers into strings. Raises InexactNumber for one that is not a model's or a tool's."""
+    """Turn the inexact numbers into strings. Raises InexactNumber unless they came from a model or a tool."""
     if isinstance(value, list):
         return [_settle(item, place) for item in value]
     if isinstance(value, dict):

@@ -5,7 +5,7 @@ read from that record instead, for as long as the log retains it.
 
 1. A sender or an id can be personal data, as in `user/ann` or `ann@example.org-7`. Both are *withheld* once the
    record's user has been erased, although Kafka still retains the record.
-2. If it is unclear whether an erasure concerns a record, the record is withheld.
+2. If we cannot tell whether an erasure applies to a record, we withhold its sender and id.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ class Sender(NamedTuple):
 class Trace(NamedTuple):
     """The origin of a record, and the time (µs) at which it arrived.
 
-    `owners` has the user and the ids that the record addresses. If it is too malformed to tell, `owners` is empty, and
-    `text` has its value instead. `text` is None if a data folder has cleared the value.
+    `owners` contains the user and the ids that the record refers to. If the record is too malformed to tell, `owners`
+    is empty, and `text` contains its raw value. `text` is None if a data folder has already cleared the value.
     """
 
     time: int
@@ -68,7 +68,7 @@ class Trace(NamedTuple):
 class PersonErasure(NamedTuple):
     """The erasure of a user, with the ids of their `things`. Without a `user`, it covers the whole tenant.
 
-    A data folder clears the command of an erasure, and also the commands that it concerns. The user is then unknown.
+    A data folder clears the erasure's command along with the user's other commands, so the user's name may be unknown.
     """
 
     tenant: str
@@ -88,7 +88,7 @@ class PersonErasure(NamedTuple):
         return trace.text is None or _mentions(trace.text, self.user)
 
     def is_named_in(self, sender: Sender) -> bool:
-        """Return whether the user's name is part of a source or an id, which may belong to another user's record."""
+        """Return whether a source or an id contains the user's name, even if the record belongs to another user."""
         is_same_tenant = sender.tenant in {None, self.tenant}
         return (
             is_same_tenant
@@ -140,7 +140,7 @@ def read_erasure(record: CommandRecord) -> PersonErasure | None:
         match decode_command(record).command:
             case ErasePerson(target=target, parts=(part,)) if not (part.extent and part.extent.tenant):
                 return erasure._replace(user=target.user, things=frozenset(map(own_id, part.things)))
-            # A backlog with a user belongs to a smaller deletion, such as that of a conversation.
+            # If the backlog names a user, the command belongs to a smaller deletion, such as that of one conversation.
             case ErasePerson(parts=(part,)) if (part.backlog or Backlog(ends=[0])).user is None:
                 return erasure
     return None

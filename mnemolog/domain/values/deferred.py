@@ -1,6 +1,6 @@
 """The base class of our pydantic models, which builds a model's schema on first use.
 
-Building all schemas would take a quarter of a program's start, and most programs need only a few of them.
+Building all schemas at import time would take a quarter of a program's startup, and most programs use only a few.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tell whether a JSON number survives being stored. Integers always do, and other numbers are stored as doubles."""
+"""Check whether a JSON number can be stored exactly. Integers always can, but other numbers are stored as doubles."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 from decimal import ROUND_HALF_DOWN, ROUND_HALF_UP, Context, Decimal
 
 _SAFE_CHARACTERS = 16
-"""A double reproduces any 15 digits, so this many characters with a point and no exponent need no check."""
+"""A decimal of up to this many characters needs no check, because a double reproduces any 15 digits."""
 _MOST_DIGITS = 767
 """No double has more significant digits."""
 
@@ -32,7 +32,7 @@ def parse_or_keep(text: str) -> float | str:
     if not value or math.isinf(value) or len(digits) > _MOST_DIGITS:
         return text
 
-    # Languages differ in how they round a tie, and the shortest form is not always the nearest one.
+    # Try several rounding modes, because languages round ties differently, and don't always print the nearest digits.
     contexts = (Context(len(digits), rounding) for rounding in (ROUND_HALF_UP, ROUND_HALF_DOWN))
     spellings = (Decimal(repr(value)), *(context.create_decimal_from_float(value) for context in contexts))
     return value if Decimal(text) in spellings else text

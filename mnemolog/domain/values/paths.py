@@ -2,8 +2,8 @@
 
 1. A path continues in every item of a list, and a number also selects one item.
 2. A key may contain dots, so "a.b.c" leads to the 1 in both {"a": {"b.c": 1}} and {"a.b": {"c": 1}}.
-3. Each node is visited at most once, however many readings of the path reach it. The readings are tracked together as a
-   bit set, in which bit n means that n steps have been taken.
+3. A path with dots can be read in several ways, but each node is visited at most once. All readings are tracked
+   together in a bit set, where bit n means that n steps of the path have been matched.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Scalar = str | int | float | bool | None
 _POSITION = re.compile(r"[0-9]{1,9}")  # the "0" of "body.tool_calls.0.id"
 _CONTAINERS = (dict, list)
 _Visit = tuple[Any, int, int]
-"""A node, the readings that have just stepped into it, and the readings that are passing through from its parent."""
+"""A node, with two bit sets: the readings that matched a step to reach it, and those inherited from its parent."""
 
 
 def is_position(step: str) -> bool:
@@ -76,6 +76,6 @@ class Path:
                 yield value, arrived, passing
 
     def _select_items(self, node: list[Any], arrived: int) -> dict[int, int]:
-        """Return the readings that step into each item by its number. In nested lists, only the outer one counts."""
+        """Return, for each item of a list, the readings that select it by number. Only the outer list is numbered."""
         positions = range(min(len(node), self._positions) if arrived else 0)
         return {at: taken << 1 for at in positions if (taken := arrived & self._by_position.get(at, 0))}

@@ -97,7 +97,7 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
     options = operand if isinstance(operand, list) else [operand]
     if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
         return
-    # Where LangGraph finds nothing because a path meets a list, the server would find the list's values.
+    # If a path crosses a list, LangGraph finds nothing, whereas the server would match the list's values.
     if not _PLAIN_PATH.fullmatch(name) or ("." in name and None in options):
         return
 

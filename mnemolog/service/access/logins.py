@@ -27,7 +27,7 @@ class Logins(UseCases):
 
     async def sign_out(self, principal: Principal, sign_in: str) -> None:
         """End a sign-in to the console, on every gateway. Raises ServiceError if that was not recorded."""
-        # Everybody may sign out, so the principal's user and limits are left out.
+        # Drop the caller's user and limits, because even a read-only credential may sign out.
         ctx = Context(Principal(principal.tenant, principal.actor))
         await self.ports.bus.send(ctx, SignOut(target=SignInTarget(sign_in=sign_in)))
 

@@ -1,7 +1,7 @@
-"""Say what a feed entry means, where its kind alone would mislead.
+"""Describe what a feed entry means in cases where its kind would be misleading.
 
-All erasures have the kind `erased`, and so does the release of a legal hold, which erases the holder's name. A hold is
-also written to many slots. Deciding this here keeps every reader's words, counts and receipts in agreement.
+For example, releasing a legal hold appears as `erased`, because it erases the held user's name. A hold is also written
+to many slots, but should be shown once. Handling these cases here means that the console and other readers all agree.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from mnemolog.projections.views import keys
 from mnemolog.service.audit.feed_entry import FeedMeaning, FeedReceipt
 
 RELEASED = "person-released"
-"""The name under which a filter finds the release of a hold."""
+"""The name that filters use for the release of a legal hold."""
 _PLURALS = {
     "memory": "memories",
     "message": "messages",
@@ -40,7 +40,7 @@ def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bo
     item = name_item(entry.stream, entry.subject)
     match payload:
         case PersonHeld() | PersonErased(ends="hold"):
-            # Every hold is written to the tenant's own slot. The others are copies.
+            # Only report the hold in the tenant's own slot, because the facts in other slots are copies of it.
             if entry.slot != slot_of(tenant_of(entry.stream)):
                 return FeedMeaning(action="bookkeeping", item="hold")
             return FeedMeaning(action="held" if isinstance(payload, PersonHeld) else "released", item="hold")
@@ -67,7 +67,7 @@ def name_deletion_rows(headers: Mapping[str, str]) -> Sequence[str]:
 
 
 def name_kinds(entry: HistoryEntry, payload: Payload | None) -> set[str]:
-    """Return the kinds under which a filter finds an entry."""
+    """Return the values of the `what` filter that match an entry."""
     return {entry.what, RELEASED} if isinstance(payload, PersonErased) and payload.ends == "hold" else {entry.what}
 
 
@@ -81,7 +81,7 @@ def _describe_erasure(entry: HistoryEntry, erasure: Erased, item: str) -> FeedMe
     identifier = own_id(entry.stream)
     subjects = {stub.subject for stub in erasure.took} - {identifier}
     is_unfinished = getattr(erasure, "left", False)
-    # An item that takes several steps is counted by the last one.
+    # If an item is erased in several steps, count it only in the last one.
     items = [] if is_unfinished else [name_item(entry.stream, subject) for subject in subjects]
     if erasure.ended:
         item = name_item(entry.stream, identifier)
@@ -89,7 +89,7 @@ def _describe_erasure(entry: HistoryEntry, erasure: Erased, item: str) -> FeedMe
     has_expired = entry.expired or getattr(erasure, "expired", False)
     meaning = FeedMeaning(action="expired" if has_expired else "erased", item=item, counts=_count_items(items))
 
-    # A receipt covers one whole stream, message or event. Any other would say that data remains.
+    # Only offer a receipt for a whole stream, message or event. For a partial erasure, it would report remaining data.
     if erasure.ended:
         meaning["receipt"] = {"id": identifier, "conversation": True} if item == "conversation" else {"id": identifier}
     elif len(subjects) == 1 and not is_unfinished and entry.subject in subjects:

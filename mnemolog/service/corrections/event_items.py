@@ -1,6 +1,7 @@
 """Read and describe the events in erasure plans and undos.
 
-An event's id in a plan is `SESSION_ID/SEQUENCE`, so a plan never reaches into a session whose name was used again.
+Plans identify an event as `SESSION_ID/SEQUENCE` rather than by its session's name. If the name is reused before the
+plan is applied, the new session is therefore not affected.
 """
 
 from __future__ import annotations

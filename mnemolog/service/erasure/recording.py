@@ -79,7 +79,10 @@ class ErasureRecorder:
         return own_id(result.facts[0].stream), extent
 
     async def mark_tenant_erasure(self, ctx: Context, extent: Extent) -> None:
-        """Record and close a tenant's erasure that no retry will look up. The record withholds earlier event ids."""
+        """Record a tenant's erasure as finished, for a request without an idempotency key.
+
+        `outcomes tail` uses this record to hide the ids of the tenant's earlier events.
+        """
         erasure_id, _ = await self.begin(ctx, NOBODY, extent, None)
         closing = ClosePerson(target=PersonNote(id=erasure_id), parts=(Things(),))
         envelope = self._bus.make_envelope(ctx, self._bus.make_id(ctx), closing)
@@ -110,7 +113,8 @@ class ErasureRecorder:
         self, ctx: Context, command_ends: CommandEnds, user: str, name: str, delete: Callable[[], Awaitable[bool]]
     ) -> bool:
         """Call `delete`, and schedule the erasure of the session's events in the inbox. Return whether any existed."""
-        part = canonical_json.text([_BACKLOG_PART, user, name])  # One key may delete several sessions.
+        # Include the session, because a caller may use one key to delete several.
+        part = canonical_json.text([_BACKLOG_PART, user, name])
         pending = await self._find_backlog(ctx, command_ends, part, user=user, agent=SPACE_KEY, group=name)
         was_stored = await delete()
         return await self._record_backlog(ctx, pending, part) is not None or was_stored
@@ -141,7 +145,8 @@ class ErasureRecorder:
         if pending is None:
             return None
         extent, backlog = pending
-        unlimited = Context(ctx.principal).lift_limit()  # The guard has admitted the deletion that this completes.
+        # Skip the credential's limits, because the guard has already allowed the deletion.
+        unlimited = Context(ctx.principal).lift_limit()
         erasure_id, _ = await self.begin(unlimited, NOBODY, extent, records=None, backlog=backlog)
         return erasure_id
 

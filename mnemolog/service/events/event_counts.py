@@ -1,6 +1,6 @@
 """Count events by group, in the same bounded scan that lists them.
 
-No counters are stored, so a count always agrees with a list, and an erasure leaves nothing behind in one.
+We store no counters, so counts always agree with lists, and there is nothing extra to update after an erasure.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from mnemolog.service.timezone_argument import apply_timezone
 from mnemolog.timezones import parse_timezone
 
 _QUARTER_HOUR = 900 * SECOND
-"""Every time zone's days begin at a multiple of this."""
+"""Days begin on a quarter hour in every time zone, so clients can add these counts up into local days."""
 
 
 def _find_quarter_hour(found: FoundEvent) -> int:

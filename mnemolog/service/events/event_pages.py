@@ -1,6 +1,7 @@
-"""Scan events or sessions within the limits on a page's size and on a request's work, a few rows at a time.
+"""Scan events or sessions a few rows at a time, stopping at the limits on page size and on work per request.
 
-A page with a cursor ends early. A request without a cursor is refused, because a truncated list would look complete.
+When a limit is reached, a paged request returns early with a cursor. A request that has no cursor, such as `last`, is
+refused instead, because a truncated list would look complete.
 """
 
 from __future__ import annotations
@@ -22,11 +23,14 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, exceeds_page
 
 _MAX_SCANNED = 2_000
-"""A scan ends after this many entries, even if few have matched. Rows that a prefilter rejects only count by size."""
+"""A scan stops after this many entries, even if few have matched.
+
+Rows that a prefilter rejects don't count here, although their bytes count towards the limit on work.
+"""
 _COMPARISON_WEIGHT = 4
 """How often a row's size counts for each comparison. Walking through many small values is slower than copying them."""
 _LOOK_AHEAD_COST = 1 << 20
-"""A full page looks this much further for another match, so that the last page usually has no cursor."""
+"""Once a page is full, scan this much further for another match, to avoid returning a cursor to an empty page."""
 _TURN_COST = 1 << 16
 """Other requests run after this much work. Small reads from a data folder never yield by themselves."""
 _Item = TypeVar("_Item")
@@ -48,7 +52,8 @@ async def visit_matches(
 ) -> str | None:
     """Call `visit` for each match, until `limit` or the limit on work. Return the cursor if more may follow.
 
-    A row costs its size in bytes, multiplied for each comparison. Skipped rows count too, to bound the work.
+    Work is measured as each row's size in bytes, times the number of comparisons. Skipped rows count too, so that a
+    filter with few matches cannot scan forever.
     """
     read, where, describe, cursor_format = search
     limit = _MAX_SCANNED if limit is None else limit

@@ -33,7 +33,7 @@ from mnemolog.service.streamed import Chunks, encode_page
 
 
 class EncodedEvents(NamedTuple):
-    """An `EventPage` whose items are already JSON. Keeping a page of objects would keep the garbage collector busy."""
+    """An `EventPage` whose items are already encoded as JSON, which saves the garbage collector from scanning them."""
 
     items: list[bytes]
     next: str | None

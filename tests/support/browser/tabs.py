@@ -19,7 +19,8 @@ def tab(browser, house):
 
 def visit(tab, place):
     """Open a screen, and wait until it has finished loading."""
-    # This is one step, so that the last screen cannot be drawn in between. It also works if the address is the same.
+    # Clear the page and navigate in one step, so that the old screen cannot be redrawn in between. This also works if
+    # the address doesn't change.
     clear = "document.querySelector('main').replaceChildren()"
     tab.eval(f"{clear}, history.pushState(null, '', '#/{place}'), dispatchEvent(new Event('hashchange'))")
     tab.until("document.querySelector('h1') && !document.querySelector('progress')")

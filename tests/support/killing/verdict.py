@@ -126,7 +126,7 @@ def _kept(facts: list[Fact], load: Load) -> None:
     there = defaultdict[str, list[tuple[str, str]]](list)
     texts: dict[str, str] = {}
     for fact in facts:
-        if isinstance(fact.payload, SaltCreated):  # No outcome names a user's salt.
+        if isinstance(fact.payload, SaltCreated):  # The salt's fact doesn't appear in any outcome.
             continue
         if getattr(fact.payload, "session", None):  # The outcome omits the session opened by a named event.
             there[fact.command].clear()

@@ -90,7 +90,7 @@ class Stores:
 
     @contextmanager
     def replace(self):
-        """Move the name to an empty server. The old master keeps running, and gets the name back after the block."""
+        """Point the host name at an empty server for the duration of the block. The old master keeps running."""
         master = self.find_master()
         self._start_servers([_SPARE])
         self._network.point_name("redis", [_SPARE])

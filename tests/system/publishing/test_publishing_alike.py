@@ -30,7 +30,7 @@ _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z")
 _HASH = re.compile(r"[0-9a-f]{64}")
 _UNLIKE = {"source", "ce_time"}
 _UNLIKE_FIELDS = {"fingerprint", "created", "delayed"}
-"""A fingerprint is salted, and the inbox adds the other fields on a slow machine."""
+"""Fields that may differ: fingerprints are salted, and the inbox adds the others if the machine is slow."""
 
 
 class Script:

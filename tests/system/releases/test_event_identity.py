@@ -60,7 +60,7 @@ class Case(NamedTuple):
         first = "publisher" if release == "0.9.0" else self.first  # 0.9.0 ignored every source.
         relation = RELATIONS[first][SECOND.index(self.second)]
         if self.kind == "conversations.add.v1":
-            # Only a stored turn shows its source, and only if this release has stored it.
+            # Sources can only be told apart for turns that this release has stored.
             has_other_source = (release, first, self.second) == ("today", "post", "post from another source")
             relation = NEW if has_other_source and self.change != "erased" else RETRY
         return RESULTS[relation][self.change]

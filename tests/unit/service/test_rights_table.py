@@ -268,7 +268,8 @@ def test_guarantee_8_each_credential_can_do_exactly_what_the_table_says(app, iss
 
     tenant = unchanging if cells["reader"] == "yes" else None
     for kind in allowed:
-        if tenant is None or tenant.try_operation(name, kind) is not True:  # The previous write may be in the way.
+        # Start with a new tenant if the previous write changed this one.
+        if tenant is None or tenant.try_operation(name, kind) is not True:
             tenant = Tenant(app, issuer)
             if name == "people_release":
                 expect(tenant.program("PUT", "/people/ann/hold", {}))

@@ -1,4 +1,4 @@
-"""Details of access that the table of rights cannot show."""
+"""Access rules that the table of rights in SECURITY.md doesn't cover."""
 
 import uuid
 from functools import partial

@@ -338,7 +338,7 @@ class KafkaLog:
         raise MissedFacts(message)
 
     async def _find_next_fact(self, partition: int, start: int, known_end: int) -> int | None:
-        """Return the offset of the first fact from `start` on, even if its transaction is open or was aborted.
+        """Return the offset of the first fact at or after `start`, even if its transaction is open or was aborted.
 
         Redpanda begins a transaction with a marker, so a committed read would stop there, and wait for our own commit.
         """
@@ -369,7 +369,11 @@ class KafkaLog:
             return (await fetch_ends(consumer, [tp], confirm=confirm))[tp]
 
     def _replace_end(self, topic: str, partition: int, previous: int | None, end: int) -> None:
-        """Make reads reach a confirmed end. It lowers `previous` after a loss, but not an end that arrived since."""
+        """Record a confirmed end offset, which later reads must reach.
+
+        It replaces `previous` even if it is lower, as after a loss of records, but never lowers an end that was
+        recorded in the meantime.
+        """
         current = self._ends.get((topic, partition))
         self._ends[topic, partition] = end if current == previous else max(end, current or 0)
 

@@ -36,7 +36,7 @@ _RETRY_SECONDS = 0.1
 _PATIENCE_SECONDS = 0.25
 """How long to wait for one replica before asking the next one too."""
 _IN_SYNC_PATIENCE_SECONDS = 2.0
-"""How long to wait for a follower that could have been elected, even if a majority has already agreed."""
+"""How long to wait for a follower that may have become the leader, even if a majority has already agreed."""
 _ASSUMED_MIN_IN_SYNC = 2
 """The usual value of `min.insync.replicas`, for a client that may not read it."""
 
@@ -123,7 +123,7 @@ class _Votes:
         self.views: dict[int, ClusterMetadata] = {}
         """The views of the brokers that have responded."""
         self.min_in_sync: dict[str, str | None] = {}
-        """The results of `fetch_setting` for each topic's `min.insync.replicas`, which only rule 2 may need."""
+        """Each topic's `min.insync.replicas`, which is only fetched if too few replicas respond to form a majority."""
         self._replicas = {tp: describe_partition(view, tp).replicas for tp in leaders}
         self.in_sync = {broker for tp in leaders for broker in describe_partition(view, tp).isr}
         """The brokers that the client believes to be in sync for one of the partitions."""
@@ -147,7 +147,7 @@ class _Votes:
         return list(dict.fromkeys([*(self.leaders[tp] for tp in self.undecided), *self.list_followers()]))
 
     def find_missing_minimum(self) -> TopicPartition | None:
-        """Return a partition that only needs its topic's `min.insync.replicas` to be decided, if there is one."""
+        """Return a partition that could be confirmed if we knew its topic's `min.insync.replicas`, or None."""
         return next((tp for tp in self.undecided if tp.topic not in self.min_in_sync and self._is_unopposed(tp)), None)
 
     def make_error(self) -> UnconfirmedLeader:
@@ -167,7 +167,10 @@ class _Votes:
         return 2 * len(self._list_supporters(tp)) > len(self._replicas[tp]) and not self._is_vetoed(tp)
 
     def _is_vetoed(self, tp: TopicPartition) -> bool:
-        """Return whether a broker no longer lists the leader. One that the supporters do not list is stale itself."""
+        """Return whether any broker reports that the leader has left the cluster.
+
+        A broker is ignored if the leader's supporters no longer list it, because its own view is stale.
+        """
         lists = {broker: list_brokers(view) for broker, view in self.views.items()}
         supporters = self._list_supporters(tp) & lists.keys()
         return any(
@@ -180,7 +183,8 @@ class _Votes:
         own_view = self.views.get(self.leaders[tp])
         if own_view is None or any(view.leader_for_partition(tp) != self.leaders[tp] for view in self.views.values()):
             return False
-        # A hosted service may name replicas that clients cannot address. A replaced broker still lists its peers.
+        # Only count the replicas that are listed as brokers, because a hosted service may name some that clients cannot
+        # reach. A replaced broker still lists its former peers.
         return self._list_supporters(tp).issuperset(
             list_brokers(own_view).keys() & describe_partition(own_view, tp).isr
         )

@@ -41,7 +41,7 @@ _TIMEOUT_MS = 30_000
 _MAX_TIMEOUT_MS = 480_000
 """The largest transaction timeout. It must stay below the brokers' transaction.max.timeout.ms (15 minutes)."""
 _PATIENCE_FACTOR = 4
-"""A commit is given up after so many transaction timeouts. A broker that works would have aborted it long before."""
+"""Give up on a commit after this many transaction timeouts. A working broker would have aborted it long before."""
 
 
 class Writer:

@@ -1,7 +1,7 @@
 """Keep the ids of rejected events in the embedded log, so that an operator can tell which write was rejected.
 
-An id can be personal data, and no erasure reaches a command's headers. The log therefore stores commands without the
-id. Only if a command is rejected does its id go into this table, until the outcome expires or the user is erased.
+An id can be personal data, and erasures don't remove a command's headers, so the log stores commands without their
+event ids. If a command is rejected, its id is kept in this table until the outcome expires or the user is erased.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def expire(database: sqlite3.Connection, first: int, last: int) -> None:
 
 
 def clear(database: sqlite3.Connection) -> None:
-    """Delete all ids. A backup must have none, because a restore does not learn which users were erased."""
+    """Delete all ids. Backups must not contain them, because a restore cannot tell which belong to erased users."""
     expire(database, 1, 0)
 
 

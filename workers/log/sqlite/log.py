@@ -271,7 +271,8 @@ class SqliteLog:
     async def skim_facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
         """Like `facts`, but leave out the facts of sessions, which the vector index ignores.
 
-        A fact stays if it ends the page or precedes a tombstone, because a checkpoint there needs its position.
+        A session's fact is still returned if it ends the page or precedes a tombstone, because the index needs its
+        position for a checkpoint.
         """
         del partition
         with closing(self._quick.execute(_SKIM, (start, limit))) as rows:

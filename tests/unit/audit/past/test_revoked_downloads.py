@@ -1,4 +1,4 @@
-"""A download stops with its credential, outlasts an access token, and pauses while neither can be checked."""
+"""A download stops if its credential is revoked or cannot be checked, but continues if its access token expires."""
 
 import asyncio
 import http.client

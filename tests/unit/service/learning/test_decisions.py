@@ -216,7 +216,8 @@ def test_a_memory_of_two_messages_is_found_by_what_both_have_and_erased_by_what_
         chat.add("user", "I visit Bergen.", metadata={"tags": ["a", "b"], "level": 1})
         chat.add("user", "I have cancer.", metadata={"tags": ["a"], "level": 5})
         (learned,) = chat.learn().added
-        copy = both.add(learned.text, user="bob", metadata=learned.metadata)  # It has no messages, as after expiry.
+        # This copy has no source messages, as if they had expired.
+        copy = both.add(learned.text, user="bob", metadata=learned.metadata)
 
         assert both.list(user="bob", where={"tags": "a", "level": {"$lte": 5}}) == [copy]
         assert [item.id for item in both.plan_erasure(user="bob", where={"level": 5}).items] == [copy.id]
