@@ -32,6 +32,12 @@ class Transport(Protocol):
         ...
 
 
+def hurry(transport: Transport) -> None:
+    """Make a transport send its buffer now. Transports that hold commands back for long implement `hurry`."""
+    if method := getattr(transport, "hurry", None):
+        method()
+
+
 def can_buffer(transport: Transport, prepared: PreparedCommand) -> bool:
     """Return whether `send` would return immediately. Transports may implement `can_buffer` to report this."""
     method = getattr(transport, "can_buffer", None)

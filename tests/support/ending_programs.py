@@ -1,38 +1,109 @@
 """Programs that publish events, and then end without flushing."""
 
+import signal
 import subprocess
 import sys
+from typing import NamedTuple
 
 EVENTS = 50
 _START = """
-import asyncio, atexit, gc, multiprocessing, os, sys
+import asyncio, atexit, gc, logging.handlers, multiprocessing, os, signal, sys, threading, time
 late = []
 atexit.register(lambda: [work() for work in late])  # This runs after the handlers that are registered later.
-from mnemolog import AsyncPublisher, Memory, Publisher, SessionEvent
+import mnemolog
 {setup}
-events = [SessionEvent(user="ann", session="s", type="click", body=dict(n=n)) for n in range({count})]
-publisher = {opening}
+def connect():
+    from mnemolog import Memory, Publisher
+    return {opening}
 
-def publish(events):
-    for event in events:
-        publisher.publish(event)
+def connect_async():
+    from mnemolog import AsyncMemory as Memory, AsyncPublisher as Publisher
+    return {opening}
+
+def list_events(numbers):
+    for n in numbers:
+        body = dict(mark=f"{name}-{{n}}.")
+        # The event after the last reuses the first one's key, and is rejected.
+        yield mnemolog.SessionEvent(user="ann", session="{name}", type="click", body=body), f"{name}-{{n % {count}}}"
+
+def publish(publisher, numbers=range({count} + {rejected})):
+    for event, key in list_events(numbers):
+        publisher.publish(event, key=key)
+
+async def publish_async(publisher):
+    for event, key in list_events(range({count} + {rejected})):
+        await publisher.publish(event, key=key)
+
+def run_in_thread(work):
+    thread = threading.Thread(target=work)
+    thread.start()
+    thread.join()
+
+fork = multiprocessing.get_context("fork")
+FIRST, REST = range(1, 25), [0, *range(25, {count} + {rejected})]
 """
+
+
+class Ending(NamedTuple):
+    """The end of a program, and the status with which it must exit."""
+
+    program: str
+    status: int = 0
+
+
+_TERMINATED = -signal.SIGTERM
 ENDINGS = {
-    "return": "publish(events)",
-    "dropped": "publish(events); del publisher; gc.collect()",
-    "late handler": "late.append(lambda: publish(events))",
-    "fork": "publish(events[:25])\nif os.fork() == 0: publish(events[25:]); sys.exit()\nos.wait()",
-    "multiprocessing": (
-        "publish(events[:25])\n"
-        "child = multiprocessing.get_context('fork').Process(target=publish, args=[events[25:]])\n"
+    "return": Ending("publish(connect())"),
+    "exception": Ending("publisher = connect(); publish(publisher); sys.exit(3)", 3),
+    "dropped": Ending("publish(connect()); gc.collect()"),
+    "asyncio": Ending("asyncio.run(publish_async(connect_async()))"),
+    "late handler": Ending("p = connect(); publish(p, FIRST); late.append(lambda: publish(p, REST))"),
+    "late async handler": Ending("p = connect_async(); late.append(lambda: asyncio.run(publish_async(p)))"),
+    "buffered log": Ending(
+        "p = connect(); target = logging.Handler(); target.emit = lambda _: publish(p)\n"
+        "logging.getLogger('app').addHandler(logging.handlers.MemoryHandler(9, target=target))\n"
+        "logging.getLogger('app').warning('done')"
+    ),
+    "fork": Ending("p = connect(); publish(p, FIRST)\nif os.fork() == 0: publish(p, REST); sys.exit()\nos.wait()"),
+    "os._exit": Ending("publish(connect()); os._exit(4)", 4),
+    "job": Ending("p = connect()\nif os.fork() == 0: publish(p); os._exit(0)\nos.wait()"),
+    "multiprocessing": Ending(
+        "p = connect(); publish(p, FIRST); child = fork.Process(target=publish, args=[p, REST])\n"
         "child.start(); child.join()"
     ),
-    "asyncio": "async def main(): [await publisher.publish(event) for event in events]\nasyncio.run(main())",
+    "pool": Ending(
+        "p = connect()\ndef work(numbers): publish(p, numbers)\n"
+        "with fork.Pool(2) as pool: pool.map(work, [FIRST, REST])"
+    ),
+    "daemon": Ending(
+        "p = connect(); done = fork.Event()\n"
+        "fork.Process(target=lambda: (publish(p), done.set(), time.sleep(200)), daemon=True).start(); done.wait()"
+    ),
+    "sigterm": Ending("publish(connect()); os.kill(os.getpid(), signal.SIGTERM); print('alive')", _TERMINATED),
+    "sigterm with a thread": Ending(
+        "run_in_thread(lambda: publish(connect())); os.kill(os.getpid(), signal.SIGTERM); print('alive')", _TERMINATED
+    ),
+    # uvicorn imports the program while its own handler is set, and raises the signal again after shutting down.
+    "sigterm raised again": Ending(
+        "signal.signal(signal.SIGTERM, print); run_in_thread(lambda: publish(connect()))\n"
+        "signal.signal(signal.SIGTERM, signal.SIG_DFL); signal.raise_signal(signal.SIGTERM); print('alive')",
+        _TERMINATED,
+    ),
+    "own handler": Ending(
+        "signal.signal(signal.SIGTERM, lambda *_: sys.exit(5)); publish(connect()); signal.raise_signal(15)", 5
+    ),
 }
 
 
-def publish_and_end(opening: str, ending: str, setup: str = "") -> str:
-    """Run a program with this expression for its publisher, and return what it wrote to standard error."""
-    program = _START.format(opening=opening, count=EVENTS, setup=setup) + ENDINGS[ending]
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
-    return subprocess.run(command, capture_output=True, text=True, timeout=300, check=True).stderr
+def run_program(opening, program, setup="", *, name="s", rejected=0):
+    """Run a program in which `connect` returns this expression. Return the completed process."""
+    text = _START.format(opening=opening, count=EVENTS, setup=setup, name=name, rejected=rejected) + program
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", text]
+    return subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+
+
+def publish_and_end(opening, ending, setup="", **options):
+    """Publish `EVENTS` events and end in this way. Return what the program wrote to standard error."""
+    ended = run_program(opening, ENDINGS[ending].program, setup, **options)
+    assert (ended.returncode, ended.stdout) == (ENDINGS[ending].status, ""), ended.stderr
+    return ended.stderr

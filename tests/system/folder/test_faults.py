@@ -99,7 +99,7 @@ def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -
         assert "cannot be written" in str(api.ready().body)
         clear = api.add(1_000)
         assert clear.status == 503, clear
-        assert "was not stored: the data folder cannot be written" in str(clear.body), clear
+        assert "was refused: the data folder cannot be written" in str(clear.body), clear
         assert set(acknowledged) <= set(api.listed())
         resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (hard, hard))
         until(api.ready, accept=lambda said: said.status == 200)

@@ -97,7 +97,7 @@ class Agent:
         self._topic.now_ms += 1
         placed = Placed(f"command-{self._sent}", "memory.commands", partition, self._sent, slot=partition)
         sent_ms = self._topic.now_ms + skew_ms
-        answer = SimpleNamespace(placed=lambda: placed, settled=lambda _: True, timestamp_ms=sent_ms)
+        answer = SimpleNamespace(is_done=True, placed=lambda: placed, settled=lambda _: True, timestamp_ms=sent_ms)
         receipt = Receipt(placed.command, answer)
         self.outcomes.expected.add(receipt)
         if decided:

@@ -155,7 +155,7 @@ def test_closing_logs_unreported_failures_and_refuses_further_calls(clients, out
     assert clients[0].closings == [0, None]
     assert not clients[0].deliveries[1].is_done
     outcomes.close.assert_called_once()
-    assert "on closing, 1 command was not acknowledged" in caplog.text
+    assert "1 command was not acknowledged" in caplog.text
     with pytest.raises(Unavailable, match="closed"):
         transport.send(COMMAND)
     with pytest.raises(Unavailable, match="before closing"):

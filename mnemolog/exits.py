@@ -1,0 +1,229 @@
+"""Let publishers finish before the process ends, however it ends.
+
+1. A normal exit finishes twice: among the exit handlers, while `logging` still works, and again after the last of them.
+2. `os._exit` runs no exit handlers, so it is wrapped. RQ, Celery and `multiprocessing` end their children with it.
+3. Our SIGTERM handler stands in for the default action: it finishes, and then dies of the signal. Programs see it as
+   `SIG_DFL`, and get it back by setting `SIG_DFL`, as uvicorn does just before it raises the signal again.
+
+Only the main thread can set a signal handler, but any thread may create a publisher. So `install` runs when `mnemolog`
+is imported, and this module must import quickly.
+"""
+
+from __future__ import annotations
+
+import _thread
+import atexit
+import os
+import signal
+import sys
+import threading
+import time
+from contextlib import suppress
+from types import BuiltinFunctionType, FrameType
+from typing import Any, NoReturn, Protocol
+
+_EXIT_SECONDS = 120.0
+"""How long a normal exit waits for a server that does not answer."""
+_DEFER_SECONDS = 1.0
+_REPEAT_SECONDS = 0.005
+_LOCK_OWNERS = frozenset({"mnemolog", "kafka", "httpx2", "httpcore2", "logging", "importlib"})
+"""The packages whose locks the sending threads need."""
+
+# The functions of `signal` call this module's, so wrapping these also covers an earlier `from signal import signal`.
+_signal: Any = sys.modules["_signal"]
+_set_handler, _get_handler, _exit_at_once = _signal.signal, _signal.getsignal, os._exit
+
+
+class Work(Protocol):
+    """What a process must complete before it ends. Both methods return in bounded time."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether there is nothing to send or to report."""
+        ...
+
+    def flush(self, patient_until: float) -> object:
+        """Send what is buffered. Until the monotonic time `patient_until`, wait even for a silent server."""
+        ...
+
+    def finish(self, patient_until: float) -> None:
+        """Flush, and log whatever was not stored."""
+        ...
+
+
+class _Process:
+    """How far this process has come in ending. A fork starts afresh."""
+
+    def __init__(self) -> None:
+        self.work: Work | None = None
+        self.exit_began: float | None = None
+        self.terminated_at: float | None = None
+        self.is_ending = False  # whether the last `finish` has begun
+        self.is_dying = False  # whether SIGTERM's `finish` has begun
+
+
+_process = _Process()
+_forking = threading.local()
+
+
+class _ExitHandler:
+    """Finishes when `atexit` calls it, and again when `atexit` releases it, which is after the last handler.
+
+    Handlers that were registered earlier run later and may still publish, as `logging`'s does for buffered records.
+    """
+
+    def __init__(self) -> None:
+        self._owner = _process
+
+    def __call__(self) -> None:
+        if self._owner is _process and _process.work is not None:
+            if _process.terminated_at is not None:
+                _die()
+            _process.work.finish(_begin_exit())
+
+    def __del__(self) -> None:
+        if self._owner is _process:  # A `multiprocessing` child releases its parent's handlers when it starts.
+            _process.is_ending = True
+            self()
+
+
+def install() -> None:
+    """Take over `os._exit`, and SIGTERM unless the program handles or ignores it."""
+    os._exit = _finish_and_exit
+    if os.name != "posix":  # Windows has no fork, and ends a process without a signal.
+        return
+
+    os.register_at_fork(before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_child)
+    _signal.signal, _signal.getsignal = _replace_default, _hide_handler
+    if _get_handler(signal.SIGTERM) == signal.SIG_DFL:
+        with suppress(ValueError):  # This is not the main thread.
+            _set_handler(signal.SIGTERM, _on_sigterm)
+
+
+def register(work: Work) -> None:
+    """Complete `work` before this process ends. Call this whenever work is added.
+
+    If the process is already ending, nothing would complete it later, so this call does.
+    """
+    if _process.work is None:
+        _process.work = work
+        atexit.register(_ExitHandler())
+    if _process.terminated_at is not None and threading.current_thread() is threading.main_thread():
+        _die()
+    if _process.is_ending:
+        work.finish(0.0)
+
+
+def is_ending() -> bool:
+    """Return whether this process has begun its last wait."""
+    return _process.is_ending
+
+
+def flush() -> None:
+    """Send what is buffered, before a normal exit closes something that the sending needs."""
+    if _process.work is not None:
+        _process.work.flush(_begin_exit())
+
+
+def _begin_exit() -> float:
+    """Return the time until which a normal exit is patient. All of its steps share that time."""
+    if _process.exit_began is None:
+        _process.exit_began = time.monotonic()
+    return _process.exit_began + _EXIT_SECONDS
+
+
+def _finish_and_exit(status: int) -> NoReturn:
+    """Send what publishers have buffered, and then exit without any other cleanup."""
+    status = status.__index__()
+    try:
+        if _process.terminated_at is not None and threading.current_thread() is threading.main_thread():
+            _die()
+        _process.is_ending = True
+        if _process.work is not None:
+            # For a `multiprocessing` child that has returned from its target, this is the normal exit.
+            is_normal = (module := sys.modules.get("multiprocessing.util")) is not None and module.is_exiting()
+            _process.work.finish(_begin_exit() if is_normal else 0.0)
+    finally:
+        _exit_at_once(status)
+
+
+# ---- SIGTERM ---------------------------------------------------------------------------------------------------------
+
+
+def _replace_default(number: int, handler: Any, /) -> Any:
+    is_default = number == signal.SIGTERM and handler == signal.SIG_DFL
+    previous = _set_handler(number, _on_sigterm if is_default else handler)
+    return _signal.SIG_DFL if previous is _on_sigterm else previous
+
+
+def _hide_handler(number: int, /) -> Any:
+    handler = _get_handler(number)
+    return _signal.SIG_DFL if handler is _on_sigterm else handler
+
+
+def _on_sigterm(_number: int, frame: FrameType | None) -> None:
+    """Stop the program where it is, finish, and die. A repeated signal, as `timeout` sends, changes nothing.
+
+    If the interrupted code may hold a lock that sending needs, let it go on, and look again a moment later.
+    """
+    if _process.is_dying:
+        return
+    is_first = _process.terminated_at is None
+    _process.terminated_at = terminated_at = _process.terminated_at or time.monotonic()
+
+    if _process.work is None or _process.work.is_idle:
+        _die()
+    elif not isinstance(_thread.start_new_thread, BuiltinFunctionType):
+        _thread.start_new_thread(_die, ())  # Under gevent, a handler must not wait, but this greenlet may.
+    elif not _may_hold_lock(frame) or time.monotonic() > terminated_at + _DEFER_SECONDS:
+        _die()
+    elif is_first:
+        try:
+            _thread.start_new_thread(_repeat_sigterm, (_thread.get_ident(),))
+        except RuntimeError:  # The interpreter is shutting down.
+            _die()
+
+
+def _may_hold_lock(frame: FrameType | None) -> bool:
+    while frame is not None and str(frame.f_globals.get("__name__")).partition(".")[0] not in _LOCK_OWNERS:
+        frame = frame.f_back
+    return frame is not None
+
+
+def _repeat_sigterm(main_thread: int) -> None:
+    while _process.terminated_at is not None and not _process.is_dying:
+        signal.pthread_kill(main_thread, signal.SIGTERM)
+        time.sleep(_REPEAT_SECONDS)
+
+
+def _die() -> None:
+    """Finish, and take SIGTERM's default action. Only the main thread can."""
+    if _process.is_dying:
+        return
+    _process.is_dying = _process.is_ending = True
+    try:
+        if _process.work is not None:
+            _process.work.finish(0.0)
+    finally:
+        _set_handler(signal.SIGTERM, _signal.SIG_DFL)
+        signal.raise_signal(signal.SIGTERM)
+        # The first process of a container survives that, and carries on as it would without us.
+        _process.terminated_at = None
+        _process.is_dying = _process.is_ending = False
+        _set_handler(signal.SIGTERM, _on_sigterm)
+
+
+def _block_sigterm() -> None:
+    """Hold SIGTERM back during a fork. Python discards a handled signal that reaches a child before it has started."""
+    _forking.was_blocked = signal.SIGTERM in signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+
+def _unblock_sigterm() -> None:
+    if not _forking.was_blocked:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+
+def _start_child() -> None:
+    global _process  # noqa: PLW0603 -- the parent's exit handler must see that it is not this process's
+    _process = _Process()
+    _unblock_sigterm()
