@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
 
+import msgspec
+
+from mnemolog.client.decoding import Shaped
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Json
 from mnemolog.client.requests import PAGE, ClientRequest, make_request
-from mnemolog.client.sessions import Event, read_event
+from mnemolog.client.sessions import Event
 from mnemolog.domain.values.errors import MemoryClosed, Unavailable
 from mnemolog.domain.values.streams import kind_of, own_id
 
@@ -53,7 +56,8 @@ class Change:
 
 
 class _ChangePage(NamedTuple):
-    changes: list[Change]
+    changes: Iterator[Change]
+    """The changes are decoded one by one, because a whole page of objects would keep the garbage collector busy."""
     cursor: str
     has_more: bool
 
@@ -75,9 +79,9 @@ class Follower:
 
     def make_request(self) -> ClientRequest[_ChangePage]:
         """Return the request for the next page."""
-        return make_request("audit.changes", _read_page, **self._filters, after=self._after, limit=PAGE, shape="copy")
+        return make_request("audit.changes", _READ_PAGE, **self._filters, after=self._after, limit=PAGE, shape="copy")
 
-    def advance(self, page: _ChangePage) -> list[Change]:
+    def advance(self, page: _ChangePage) -> Iterator[Change]:
         """Move past a page, and return its changes."""
         self._after = page.cursor
         self._has_connected, self._has_warned = True, False
@@ -105,25 +109,50 @@ def _format_kinds(what: object) -> str | None:
     return ",".join(map(str, kinds))
 
 
-def _read_page(body: Mapping[str, Any]) -> _ChangePage:
-    return _ChangePage(list(map(_read_change, body["entries"])), body["latest"], body.get("more", False))
+class _Entry(msgspec.Struct, gc=False):
+    """The part of a feed entry that a `Change` needs."""
+
+    cursor: str
+    stream: str
+    subject: str
+    what: str
+    time: datetime
+    actor: str | None
+    user: str | None = msgspec.field(name="invokerID")
+    agent: str | None = msgspec.field(name="agentID")
+    event: Event | None = None
+    fields: Json = {}
 
 
-def _read_change(entry: Mapping[str, Any]) -> Change:
-    stream, what = entry["stream"], entry["what"]
-    kind, _, identifier = entry["subject"].rpartition("/")  # `event/7`, `message/ID`, or the stream's own id
+class _Response(msgspec.Struct):
+    entries: list[msgspec.Raw]
+    latest: str
+    more: bool = False
+
+
+def _read_page(body: _Response) -> _ChangePage:
+    return _ChangePage(map(_read_change, map(_decode_entry, body.entries)), body.latest, body.more)
+
+
+_decode_entry = msgspec.json.Decoder(_Entry).decode
+_READ_PAGE = Shaped(_Response, _read_page)
+
+
+def _read_change(entry: _Entry) -> Change:
+    what = entry.what
+    kind, _, identifier = entry.subject.rpartition("/")  # `event/7`, `message/ID`, or the stream's own id
     is_event = kind == "event"
     return Change(
-        cursor=entry["cursor"],
+        cursor=entry.cursor,
         what=what,
-        kind=kind or kind_of(stream),
-        id=own_id(stream) if is_event else identifier,
+        kind=kind or kind_of(entry.stream),
+        id=own_id(entry.stream) if is_event else identifier,
         sequence=int(identifier) if is_event else None,
         removed=what == "erased" or what.endswith("-deleted"),
-        event=read_event(entry["event"]) if "event" in entry else None,
-        fields=entry.get("fields", {}),
-        time=datetime.fromisoformat(entry["time"]),
-        writer=entry["actor"],
-        user=entry["invokerID"],
-        agent=entry["agentID"],
+        event=entry.event,
+        fields=entry.fields,
+        time=entry.time,
+        writer=entry.actor,
+        user=entry.user,
+        agent=entry.agent,
     )
