@@ -14,7 +14,6 @@ from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import FactRecord
 
@@ -50,17 +49,17 @@ class _ReplaySize:
         self._stored_bytes = 0
         self._erased_bytes = 0
 
-    def add(self, fact: Fact, byte_count: int) -> None:
+    def add(self, record: FactRecord, erasure: Erased | None) -> None:
         """Count a fact. Raises ReplayTooLarge if continuing would take too long."""
-        if not isinstance(fact.payload, Erased):
-            self._sizes[fact.slot][fact.ordinal] = byte_count
+        sizes, byte_count = self._sizes[int(record.headers["slot"])], len(record.value or b"")
+        if erasure is None:
+            sizes[int(record.headers["ordinal"])] = byte_count
             self._stored_count += 1
             self._stored_bytes += byte_count
             check_size(self._stored_count // _UNCOMPACTED_FACTOR, self._stored_bytes // _UNCOMPACTED_FACTOR)
             return
 
-        sizes = self._sizes[fact.slot]
-        freed_sizes = [sizes.pop(erased.ordinal) for erased in fact.payload.took if erased.ordinal in sizes]
+        freed_sizes = [sizes.pop(erased.ordinal) for erased in erasure.took if erased.ordinal in sizes]
         freed_bytes = sum(freed_sizes)
         self._stored_count -= len(freed_sizes)
         self._stored_bytes -= freed_bytes
