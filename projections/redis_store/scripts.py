@@ -105,8 +105,12 @@ KEYS are the checkpoint and an index's blocks. ARGV are the name, start and limi
 value) pairs.
 """
 
-COUNT = _make_script("return {at, redis.call('ZCARD', KEYS[2])}")
-"""Return the checkpoint and the size of an index. KEYS are the checkpoint and the index."""
+COUNT = _make_script("""
+local found = {at}
+for n = 2, #KEYS do found[n] = redis.call('ZCARD', KEYS[n]) end
+return found
+""")
+"""Return the checkpoint and the sizes of indexes. KEYS are the checkpoint and the indexes."""
 
 MEMBERS = _make_script("return {at, redis.call('ZRANGE', KEYS[2], unpack(ARGV))}")
 """Return the checkpoint and a range of an index. KEYS are the checkpoint and the index, and ARGV go to ZRANGE."""

@@ -1,4 +1,4 @@
-"""Limit the number of sequential Redis round trips per turn."""
+"""Limit the number of sequential Redis round trips per turn and per replay."""
 
 import pytest
 
@@ -22,11 +22,16 @@ def relay():
 
 
 @pytest.fixture
-def memory(kafka, relay, tmp_path, monkeypatch):
-    cluster = kafka.topics(1)
+def partitions():
+    return 1
+
+
+@pytest.fixture
+def memory(kafka, partitions, relay, tmp_path, monkeypatch):
+    cluster = kafka.topics(partitions)
     surround(monkeypatch, cluster, shared_redis())
     with Workers(cluster, shared_redis()), gateway(tmp_path / "gateway", cluster, relay.url) as server:
-        token = run_json("tokens", "create", "--tenant", "garden", "--role", "program")["token"]
+        token = run_json("tokens", "create", "--tenant", "garden", "--role", "program", "--role", "auditor")["token"]
         with Memory(server.wait_ready(120).url, token=token) as client:
             yield client
 
@@ -55,3 +60,21 @@ def test_turn_needs_at_most_20_sequential_reads_and_a_follow_up_at_most_24(memor
 
     count_round_trips(relay, memory.conversation("first", user="ann"), REQUEST)  # Later turns also check this answer.
     until(count_fewest, accept=lambda fewest: 0 < fewest[0] <= 20 and fewest[1] <= 24, timeout=120)
+
+
+@pytest.mark.parametrize("partitions", [8])
+def test_a_replay_needs_at_most_20_sequential_reads_even_if_every_partition_has_data(memory, relay):
+    agents = [f"agent-{number}" for number in range(24)]
+    for agent in agents:
+        memory.add(f"A note by {agent}.", user="ann", agent=agent)
+    memory.session("order", user="ann").add("paid", {"sum": 7})
+
+    relay.delay_seconds = 0.03
+
+    def count_round_trips_of_replay():
+        before = relay.round_trips
+        replay = memory.replay(user="ann")
+        assert (sorted(entry.agent for entry in replay.memories), len(replay.events)) == (sorted(agents), 1)
+        return relay.round_trips - before
+
+    until(count_round_trips_of_replay, accept=lambda count: 0 < count < 20, timeout=120)  # One more is not counted.
