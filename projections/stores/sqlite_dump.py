@@ -17,6 +17,8 @@ from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Append
 from mnemolog.projections.stores.sqlite_batch import list_number
 
+_CACHE_KIB = 32 << 10
+"""The page cache is larger than usual, because each row is looked up once for each of its indexes."""
 _ROWS = "SELECT id, key, fields FROM view_rows"
 _PLACES = (
     'SELECT r.id, p.family, i.name, p.score FROM view_rows r JOIN view_places p ON p."row" = r.id'
@@ -34,6 +36,7 @@ class SqliteDump:
     def __init__(self, connection: sqlite3.Connection) -> None:
         """`connection` must not be used for anything else."""
         self._db = connection
+        connection.execute(f"PRAGMA cache_size=-{_CACHE_KIB}")
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the checkpoint of the views, or None."""

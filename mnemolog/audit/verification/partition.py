@@ -160,12 +160,13 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
             folded.take(fact)
 
     all_slots = SlotShare(partition, check.partitions)
-    counts, differences = await rederive_facts(log, all_slots, check, summary, fold_fact)
+    watched = folded.watch_lists(log, check.views, end)
+    counts, differences = await rederive_facts(log, all_slots, check, summary, fold_fact, watched)
     _add_derivation(report, counts, differences)
 
     folded.offset = end
     if check.views is not None:
-        report.rows = await compare(log, check.views, folded, partition, report.found)
+        report.rows = await compare(log, check.views, folded, partition, report.found, check.on_progress)
         report.unprojected = await count_facts(log, partition, folded.offset, summary.end)
     return _Attempt(report, folded, has_sound_chains=True)
 
@@ -184,12 +185,20 @@ async def _find_fold_end(partition: int, check: Check, end: int) -> int:
 
 
 async def rederive_facts(
-    log: Facts, share: SlotShare, check: Check, summary: ChainSummary, on_fact: Callable[[Fact], None] | None = None
+    log: Facts,
+    share: SlotShare,
+    check: Check,
+    summary: ChainSummary,
+    on_fact: Callable[[Fact], None] | None = None,
+    fact_reader: Facts | None = None,
 ) -> tuple[DerivationCounts, Differences]:
-    """Replay the commands for a subset of slots, and return the counts and any differences from the log."""
+    """Replay the commands for a subset of slots, and return the counts and any differences from the log.
+
+    If `fact_reader` is given, it supplies the facts instead of `log`.
+    """
     differences = Differences()
     derivation = Derivation(share, check.state(), check.rules, differences, on_fact)
-    await derivation.run(log, summary, on_progress=check.on_progress)
+    await derivation.run(log, summary, check.on_progress, fact_reader)
     return derivation.done, differences
 
 
@@ -235,8 +244,11 @@ async def _compare_views(
     log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences, *, end: int
 ) -> int | None:
     try:
-        await fold_to(log, folded, partition, await _find_fold_end(partition, check, end))
-        return None if check.views is None else await compare(log, check.views, folded, partition, differences)
+        end = await _find_fold_end(partition, check, end)
+        await fold_to(folded.watch_lists(log, check.views, end), folded, partition, end)
+        if check.views is None:
+            return None
+        return await compare(log, check.views, folded, partition, differences, check.on_progress)
     except Malformed as error:  # Re-derivation also reports this fact.
         differences.wrong(str(error))
         return None

@@ -9,6 +9,7 @@ import pickle
 import sqlite3
 import weakref
 from collections.abc import Iterator, MutableMapping
+from itertools import islice
 from typing import Any, TypeVar
 
 IN_MEMORY = 5_000  # the most entries that stay in memory
@@ -25,6 +26,15 @@ class SpillingDict(MutableMapping[str, _V]):
         self._file: sqlite3.Connection | None = None
         self._used_buckets = bytearray()
         """Marks the hash buckets of the file's keys, so that looking up a new key rarely needs a query."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the entries in batches, so that neither process ever holds all of them as objects."""
+        entries = self.items()
+        return SpillingDict, (), [pickle.dumps(batch) for batch in iter(lambda: list(islice(entries, IN_MEMORY)), [])]
+
+    def __setstate__(self, batches: list[bytes]) -> None:
+        for batch in batches:
+            self.update(pickle.loads(batch))  # noqa: S301 -- from one of our own processes
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return a key's value, or `default`."""

@@ -10,16 +10,19 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
+from functools import partial
 from itertools import groupby, islice
 from operator import attrgetter
-from typing import Any
+from typing import Any, TypeVar
 
-from mnemolog.audit.log_reader import Differences, Facts, pages
+import msgspec
+
+from mnemolog.audit.log_reader import Differences, Facts, WatchedReader, pages
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import StoredIndex, StoredRow, StoredViews, digest_members
+from mnemolog.domain.ports.audit import OnProgress, StoredIndex, StoredRow, StoredViews, digest_members, ignore_progress
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
@@ -31,6 +34,27 @@ _ATTEMPTS = 50
 _ROWS_AT_ONCE = 1_000
 """The number of rows compared before yielding to other tasks. A store in a file never yields by itself."""
 Project = Callable[[Fact], Sequence[Op]]
+_Places = dict[str, tuple[str, int]]
+_pack_row = msgspec.msgpack.Encoder().encode
+_unpack_row = msgspec.msgpack.Decoder(tuple[bytes, _Places | None]).decode
+_V = TypeVar("_V")
+
+
+class _Decoded(Mapping[str, _V]):
+    """A read-only mapping that decodes either the fields or the places of each packed row."""
+
+    def __init__(self, packed: Mapping[str, bytes], select: Callable[[bytes, _Places | None], _V]) -> None:
+        self._packed = packed
+        self._select = select
+
+    def __getitem__(self, key: str) -> _V:
+        return self._select(*_unpack_row(self._packed[key]))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._packed)
+
+    def __len__(self) -> int:
+        return len(self._packed)
 
 
 class FoldedViews:
@@ -39,45 +63,66 @@ class FoldedViews:
     def __init__(self, project: Project, mapping: Callable[[], MutableMapping[str, Any]] = SpillingDict) -> None:
         """`project` returns the changes that a fact makes to the views; `mapping` creates the containers for them."""
         self._project = project
-        self.rows: MutableMapping[str, dict[str, Any]] = mapping()
-        self.places: MutableMapping[str, dict[str, tuple[str, int]]] = mapping()
+        self.packed: MutableMapping[str, bytes] = mapping()
+        """Each row's JSON and places, kept encoded because rows are compared as text, and few change again."""
+        self.rows: Mapping[str, dict[str, Any]] = _Decoded(self.packed, lambda text, _: canonical_json.reread(text))
+        self.places: Mapping[str, _Places | None] = _Decoded(self.packed, lambda _, places: places)
         """Each row's index and score, by row key and index family."""
         self.dropped: MutableMapping[str, int] = mapping()
         """The offset of the fact that dropped each row, by row key."""
         self.offset = 0  # the offset of the next record
+        self.unlisted = Differences()
+        """The facts that `watch_lists` has found missing in the store's offset lists."""
+        self.listed_below = 0
+        """The offset up to which `watch_lists` has compared the store's offset lists."""
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
         # A fact usually makes several changes to one row, so load and store the row only once.
         for key, ops in groupby(self._project(fact), key=attrgetter("key")):
-            row, places = self.rows.get(key), self.places.get(key)
+            row = places = None
+            if packed := self.packed.get(key):
+                text, places = _unpack_row(packed)
+                row = canonical_json.reread(text)
             for op in ops:
                 match op:
                     case Rank():
-                        row = row or {}
-                        places = {**(places or {}), op.family: (op.into, op.score)}
+                        row, places = row or {}, places or {}
+                        places[op.family] = op.into, op.score
                     case Put():
                         row = {**(row or {}), **op.fields}
                         if self.dropped.get(key) is not None:
                             del self.dropped[key]
                     case Rescore() if places and op.family in places:
-                        places = {**places, op.family: (places[op.family][0], op.score)}
+                        places[op.family] = places[op.family][0], op.score
                     case Move() if places:
                         places = {family: (op.rename(index), score) for family, (index, score) in places.items()}
                     case Unrank() if places:
-                        places = {family: place for family, place in places.items() if family != op.family}
+                        places.pop(op.family, None)
                     case Drop():
                         row = places = None
-                        self.rows.pop(key, None)
-                        self.places.pop(key, None)
+                        self.packed.pop(key, None)
                         self.dropped[key] = fact.offset
                     case _:  # The change refers to an index that the row isn't in.
                         pass
 
             if row is not None:
-                self.rows[key] = row
-            if places is not None:
-                self.places[key] = places
+                self.packed[key] = _pack_row((canonical_json.dumps_fast(row), places))
+
+    def watch_lists(self, log: Facts, views: StoredViews | None, below: int) -> Facts:
+        """Return a reader that also checks that the store's offset lists have each record before the offset `below`.
+
+        This saves a separate pass over the log. Records are only checked once, and must be read from the start.
+        """
+
+        async def check(partition: int, page: Sequence[FactRecord]) -> None:
+            if views and (page := [record for record in page if self.listed_below <= record.offset < below]):
+                self.listed_below = page[-1].offset + 1
+                for name in await views.find_unlisted(partition, locate(page)):
+                    text = f"partition {partition}: the list {name} lacks facts below offset {self.listed_below}"
+                    self.unlisted.wrong(text)
+
+        return WatchedReader(log, check)
 
     def take_records(self, records: Sequence[FactRecord]) -> None:
         """Fold the facts among these records."""
@@ -89,11 +134,11 @@ class FoldedViews:
     def indexes(self) -> MutableMapping[str, tuple[int, int]]:
         """Return the digest and member count of every index."""
         digests = SpillingDict[tuple[int, int]]()
-        entries = iter(self.places.items())
+        entries = iter(self.packed.items())
         while batch := list(islice(entries, _ROWS_AT_ONCE)):
             members = defaultdict(list)
-            for key, places in batch:
-                for index, score in places.values():
+            for key, packed in batch:
+                for index, score in (_unpack_row(packed)[1] or {}).values():
                     members[index].append((score, key))
             for index, added in members.items():
                 digest, size = digests.get(index, (0, 0))
@@ -101,7 +146,14 @@ class FoldedViews:
         return digests
 
 
-async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition: int, differences: Differences) -> int:
+async def compare(
+    log: Facts,
+    views: StoredViews,
+    folded: FoldedViews,
+    partition: int,
+    differences: Differences,
+    on_progress: OnProgress = ignore_progress,
+) -> int:
     """Compare the stored views with the fold, report differences, and return the number of rows compared.
 
     1. Fold up to the checkpoint of the store, and compare everything.
@@ -120,7 +172,8 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
         return 0
 
     await fold_to(log, folded, partition, checkpoint.offset)
-    wrong_rows = await row_differences(views, folded, partition, rows=None)
+    report = partial(on_progress, f"compare partition {partition}")
+    wrong_rows = await row_differences(views, folded, partition, rows=None, on_compared=report)
     wrong_indexes = await _index_differences(views, folded, partition, names=None)
 
     for _ in range(_ATTEMPTS):
@@ -139,10 +192,11 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
         differences.wrong(text)
 
-    # Also check that every fact before the checkpoint appears in the store's offset lists.
-    async for page in pages(log, partition, below=checkpoint.offset):
-        for name in await views.find_unlisted(partition, locate(page)):
-            differences.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
+    # Also check the offset lists for any facts before the checkpoint that were not watched during the fold.
+    watched = folded.watch_lists(log, views, checkpoint.offset)
+    async for _ in pages(watched, partition, folded.listed_below, checkpoint.offset):
+        pass
+    differences.add(folded.unlisted)
     return len(folded.rows)
 
 
@@ -156,28 +210,37 @@ async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) 
 
 
 async def row_differences(
-    views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None
+    views: StoredViews,
+    folded: FoldedViews,
+    partition: int,
+    rows: Sequence[str] | None,
+    on_compared: Callable[[int, int], None] = lambda *_: None,
 ) -> dict[str, str]:
-    """Describe each mismatched row, by key. `rows` are the keys to compare, or None for all."""
+    """Describe each mismatched row, by key. `rows` are the keys to compare, or None for all.
+
+    `on_compared` receives the number of rows that were compared so far, and the number expected.
+    """
     if rows is not None and not rows:
         return {}
 
     wrong: dict[str, str] = {}
     stored_keys = SpillingDict[None]()
-    compared = 0
+    compared, expected_count = 0, len(folded.rows)
     async for row in views.rows(partition, rows):
         compared += 1
         if compared % _ROWS_AT_ONCE == 0:
+            on_compared(compared, expected_count)
             await asyncio.sleep(0)
         stored_keys[row.key] = None
         if text := _compare_row(row, folded):
             wrong[row.key] = text
 
-    if not wrong and len(stored_keys) == len(folded.rows):  # Each stored row is expected, so none can be missing.
+    on_compared(compared, compared)
+    if not wrong and len(stored_keys) == expected_count:  # Each stored row is expected, so none can be missing.
         return wrong
     wanted_keys = folded.rows if rows is None else rows
     for key in wanted_keys:
-        if key not in stored_keys and key in folded.rows:
+        if key not in stored_keys and key in folded.packed:
             wrong[key] = f"row {key} is missing"
     return wrong
 
@@ -206,12 +269,12 @@ async def _index_differences(
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
-    expected_fields = folded.rows.get(row.key)
-    if expected_fields is None:
+    if (packed := folded.packed.get(row.key)) is None:
         return f"row {row.key} exists, but should not according to the log"
+    text, places = _unpack_row(packed)
     # Equal text proves equal values. Otherwise the order of fields or the spelling of a float may differ.
-    if row.said != canonical_json.dumps_fast(expected_fields).decode():
-        stored_fields = row.fields
+    if row.said != text.decode():
+        expected_fields, stored_fields = canonical_json.reread(text), row.fields
         if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):
             fields = sorted(
                 name
@@ -219,7 +282,7 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
                 if not _has_same_field(expected_fields, stored_fields, name)
             )
             return f"row {row.key} differs from the log in {', '.join(fields)}"
-    if row.places != folded.places.get(row.key, {}):
+    if row.places != (places or {}):
         return f"row {row.key} has an index position that does not match the log"
     return ""
 

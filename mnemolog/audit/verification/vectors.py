@@ -12,17 +12,19 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
-from mnemolog.audit.log_reader import Differences, Facts, pages
+from mnemolog.audit.log_reader import Differences, Facts, FilteredReader, pages
 from mnemolog.audit.verification.lag import wait_until
 from mnemolog.audit.verification.spilling import SpillingDict
-from mnemolog.audit.verification.stores import FoldedViews
-from mnemolog.domain.ports.audit import StoredPoint, StoredVectors
+from mnemolog.audit.verification.stores import FoldedViews, Project
+from mnemolog.domain.ports.audit import OnProgress, StoredPoint, StoredVectors, ignore_progress
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import kind_of, own_id
 
 if TYPE_CHECKING:
     from mnemolog.audit.verification.embeddings import EmbeddingCheck
+
+_REPORT_EVERY = 1_000
 
 
 class VectorCounts(NamedTuple):
@@ -69,7 +71,7 @@ def memories(folded: FoldedViews) -> Memories:
             messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
         elif "/memory/" in key and "text_version" in (row := folded.rows[key]):
             # In the "changed" index family, a memory's score is the offset of its last change.
-            place = folded.places.get(key, {}).get("changed")
+            place = (folded.places[key] or {}).get("changed")
             if place is not None:
                 _index, offset = place
                 scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
@@ -79,6 +81,16 @@ def memories(folded: FoldedViews) -> Memories:
         (own_id(key), offset) for key, offset in folded.dropped.items() if kind_of(key) in {"memory", "message"}
     )
     return Memories(expected_vectors, removal_offsets, folded.offset, messages)
+
+
+async def fold_memories(log: Facts, partition: int, offset: int, project: Project, on_progress: OnProgress) -> Memories:
+    """Fold a partition up to an offset only to find its memories. Sessions are skipped, since they change none."""
+    folded = FoldedViews(project)
+    others = FilteredReader(log, lambda record: kind_of(record.headers.get("stream", "")) != "session")
+    async for page in pages(others, partition, 0, offset, on_progress):
+        folded.take_records(page)
+    folded.offset = offset
+    return memories(folded)
 
 
 async def wait_for_index(vectors: StoredVectors, memories: Mapping[int, Memories], seconds: float) -> None:
@@ -100,6 +112,7 @@ async def compare_vectors(
     memories: Mapping[int, Memories],
     differences: Differences,
     embeddings: EmbeddingCheck | None = None,
+    on_progress: OnProgress = ignore_progress,
 ) -> VectorCounts:
     """Compare an index with the memories of all partitions, and add the mismatches to `differences`.
 
@@ -115,6 +128,8 @@ async def compare_vectors(
     wrong = SpillingDict[str]()
     async for point in vectors.points():
         compared += 1
+        if compared % _REPORT_EVERY == 0:
+            on_progress("compare vectors", compared, 0)
         if memory := expected.pop(point.id, None):
             if text := _compare_point(point, memory, vectors):
                 wrong[point.id] = text

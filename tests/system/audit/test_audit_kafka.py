@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
@@ -20,8 +21,13 @@ from kafka.admin import (
 from kafka.errors import KafkaError
 
 from mnemolog.audit import verifier
+from mnemolog.audit.verification.stores import FoldedViews
+from mnemolog.audit.verification.vectors import VectorCounts
+from mnemolog.cli.audit import verify
 from mnemolog.cli.main import main
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.redis_store import client as redis_wire
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka.cluster import Cluster
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
@@ -161,3 +167,26 @@ def test_an_auditor_needs_only_read_access_to_sign(
     verifier.check_heads(heads, heads[0]["key"])
     assert [json.loads(value) for value in asyncio.run(witnessed(cluster, witness))] == heads
     assert main(["clients", "create", "--tenant", "acme"]) != 0, "the rules hold: no command can be written"
+
+
+def test_the_main_process_folds_no_facts_and_still_gets_every_memory(kafka, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    cluster = kafka.topics(2)
+    use(monkeypatch, cluster)
+    asyncio.run(lived(cluster, tmp_path / "state", owners=8))
+    compared, steps = [], set()
+
+    async def compare_vectors(_log, _index, memories, *_):
+        compared.append({number: (dict(one.wanted), dict(one.gone)) for number, one in memories.items()})
+        return VectorCounts(0, 0)
+
+    monkeypatch.setattr(type(verify.deployment(Settings(runtime="kafka"))), "vectors", lambda _: AsyncMock())
+    monkeypatch.setattr(verify, "compare_vectors", compare_vectors)
+    assert ran(capsys, "verify", "--jobs", "1")[0] == 0
+
+    monkeypatch.delattr(FoldedViews, "take")  # Other processes import their own copy.
+    monkeypatch.setattr(ProgressBar, "update", lambda _, step, *__: steps.add(step))
+    assert ran(capsys, "verify", "--jobs", "2")[0] == 0
+    assert compared[0] == compared[1]
+    assert any(wanted for wanted, _ in compared[1].values())
+    assert steps >= {"partitions", "partition 0", "derive partition 1", "compare partition 1"}

@@ -1,5 +1,6 @@
 """Verification gives the same results when nearly all of its state is in temporary files."""
 
+import pickle
 import random
 import sqlite3
 from contextlib import closing
@@ -41,3 +42,13 @@ def test_a_spilling_dict_behaves_like_a_dict(monkeypatch):
             spilled[key] = plain[key] = dice.choice([None, step])
         if step % 50 == 0:
             assert (dict(spilled.items()), len(spilled)) == (plain, len(plain))
+
+
+@pytest.mark.parametrize("size", [0, 2, 8])
+def test_a_dict_can_be_sent_to_another_process_even_after_spilling(size, monkeypatch):
+    monkeypatch.setattr(spilling, "IN_MEMORY", 3)
+    entries, sent = {f"key-{number}": (number, "text") for number in range(size)}, spilling.SpillingDict()
+    sent.update(entries)
+    received = pickle.loads(pickle.dumps(sent))  # noqa: S301 -- our own bytes
+    assert dict(received.items()) == entries
+    assert len(received._recent) <= 3
