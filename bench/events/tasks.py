@@ -29,7 +29,9 @@ from bench.events.workload import (
     FOLLOWED,
     PAGE_COUNT,
     PAGES,
+    REPLAYS,
     SESSIONS,
+    STREAM,
     Workload,
     count_spans,
 )
@@ -42,7 +44,8 @@ _IDLE_SHARE = 0.04
 
 
 def _open_mnemolog(exits: ExitStack, workload: Workload, place: str, token: str | None = None) -> Tasks:
-    from mnemolog import Memory
+    from mnemolog import Memory, SessionEvent
+    from mnemolog.domain.values.outcomes import Accepted
 
     memory = exits.enter_context(Memory(place, token=token, patience=600))
 
@@ -59,7 +62,22 @@ def _open_mnemolog(exits: ExitStack, workload: Workload, place: str, token: str 
     def follow() -> list[Any]:
         return list(islice((change.event for change in memory.changes() if change.event), FOLLOWED))
 
+    stream = workload.list_appends()[STREAM]
+
+    def publish() -> Counter[str]:
+        prefix = uuid.uuid4().hex
+        with memory.publisher() as publisher:
+            receipts = [
+                publisher.publish(SessionEvent(user=user, session=prefix + name, **event))
+                for user, name, (event,) in stream
+            ]
+            return Counter(
+                accepted=sum(isinstance(outcome.result, Accepted) for outcome in publisher.outcomes(receipts, 600))
+            )
+
     tasks = _list_writes(workload, append) | {
+        STREAM: publish,
+        REPLAYS: lambda: [event for user in workload.replayed_users for event in memory.replay(user=user).events],
         **{name: partial(memory.events, where=scan.where) for name, scan in workload.scans.items()},
         ALL_OF_A_TYPE: partial(memory.events, type=RESULT),
         COUNT: lambda: Counter(event.type for event in memory.events()),

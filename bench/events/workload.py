@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice, starmap
+from itertools import islice, starmap, zip_longest
 from pathlib import Path
 
 from bench.events.traces import RESULT, Json, Run, choose_rare_word, list_scans, make_runs
@@ -14,7 +14,8 @@ ALL_OF_A_TYPE, COUNT = "all of a type", "count by type"
 SESSIONS, PAGES = "100 sessions", "50 pages of 50"
 FEED_PAGES, CHANGES = "50 feed pages of 100", "10,000 events from `changes`"
 APPEND, APPEND_RUNS = "100 single appends", "20 runs, one batch each"
-WRITES = (APPEND, APPEND_RUNS)
+STREAM, REPLAYS = "20 runs, published event by event", "replays of 20 users"
+WRITES = (APPEND, APPEND_RUNS, STREAM)
 FOLLOWED, PAGE_COUNT = 10_000, 50
 Answer = Counter[str] | int
 """The expected span ids or counts by type. For a task that may return any events, this is just their number."""
@@ -28,6 +29,7 @@ class Workload:
         choices = json.loads((folder / "choices.json").read_bytes())
         self.scans = list_scans(choices["trace_id"], choices["word"])
         self.sessions: list[tuple[str, str]] = [(user, name) for user, name in choices["sessions"]]
+        self.replayed_users = sorted({user for user, _ in self.sessions})[:20]
 
     @classmethod
     def create(cls, folder: Path, traces: Sequence[Sequence[Json]], events: int) -> Workload:
@@ -48,10 +50,11 @@ class Workload:
             yield from starmap(Run, map(json.loads, lines))
 
     def list_appends(self) -> dict[str, list[Run]]:
-        """Return the calls of each task that writes."""
+        """Return the calls of each task that writes. The stream alternates between its sessions."""
         runs = list(islice(self.read_runs(), 20))
         singles = [run._replace(events=[event]) for run in runs for event in run.events][:100]
-        return {APPEND: singles, APPEND_RUNS: runs}
+        turns = zip_longest(*([run._replace(events=[event]) for event in run.events] for run in runs))
+        return {APPEND: singles, APPEND_RUNS: runs, STREAM: [call for turn in turns for call in turn if call]}
 
     def list_answers(self) -> dict[str, Answer]:
         """Return the expected answer to each task.
@@ -68,6 +71,9 @@ class Workload:
             ALL_OF_A_TYPE: count_spans(event["body"] for event in events if event["type"] == RESULT),
             COUNT: Counter(event["type"] for event in events),
             SESSIONS: count_spans(event["body"] for run in runs if run[:2] in self.sessions for event in run.events),
+            REPLAYS: count_spans(
+                event["body"] for run in runs if run.user in self.replayed_users for event in run.events
+            ),
             PAGES: min(len(events), PAGE_COUNT * 50),
             CHANGES: min(len(events), FOLLOWED),
             **{task: sum(len(run.events) for run in calls) for task, calls in self.list_appends().items()},
