@@ -10,6 +10,7 @@ from mnemolog import client, integrations
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from tests.support import qdrants
 from tests.support.laws import adapters
+from tests.support.laws.batches import BATCHES, judge_batch
 from tests.support.laws.engine import Engine
 from tests.support.laws.examples import EXAMPLES
 from tests.support.laws.learner import serve_learner
@@ -56,6 +57,12 @@ def engine(learner_url):
 
 
 @pytest.fixture(scope="module")
+def memory(tmp_path_factory):
+    with client.Memory(tmp_path_factory.mktemp("batches") / "data", model="hashing") as memory:
+        yield memory
+
+
+@pytest.fixture(scope="module")
 def called(engine):
     """Run the examples, and return the public calls that they made."""
     calls = set()
@@ -96,13 +103,15 @@ def test_each_example_story_violates_no_invariant(engine, called, name):
 @pytest.mark.parametrize("state", STATES, ids=lambda state: state.replace("@", " "))  # xdist uses @ to mark groups
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_pairs_of_a_state(engine, setting, state):
-    require_no_breach(engine.play(list_pairs([state], OPERATIONS, setting), replays_all=False))
+    has_bystanders = state in {"b=learned", "b=recorded"}  # They take time, so each operation meets them only twice.
+    stories = list_pairs([state], OPERATIONS, setting)
+    require_no_breach(engine.play(stories, replays_all=False, has_bystanders=has_bystanders))
 
 
 @pytest.mark.parametrize("event", WORLD)
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_pairs_of_an_event(engine, setting, event):
-    require_no_breach(engine.play(list_pairs(STATES, [event], setting), replays_all=False))
+    require_no_breach(engine.play(list_pairs(STATES, [event], setting), replays_all=False, has_bystanders=False))
 
 
 def test_recalled_statements_are_removed_with_their_messages(learner_url, exported_models, monkeypatch):
@@ -123,6 +132,13 @@ def test_random_stories(engine, pytestconfig, block):
     require_no_breach(map(engine.shrink, by_kind.values()))
 
 
+@pytest.mark.parametrize("name", BATCHES)
+def test_a_batch_equals_its_items_and_a_refused_one_changes_nothing(memory, pytestconfig, name):
+    first_seed = pytestconfig.getoption("--nightly") or 0
+    seeds = range(first_seed, first_seed + 6)
+    assert not [fault for seed in seeds for fault in judge_batch(memory, BATCHES[name], seed)], Law.BATCH.value
+
+
 def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
     """Run the examples that need no store-wide events on the distributed runtime, over HTTP."""
     redis = RedisServer()
@@ -133,6 +149,8 @@ def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
 
     with runtime.serve("--no-auth", model="hashing", extract_url=learner_url, extract_model="m", **settings) as server:
         require_no_breach(Engine(partial(ServerStore, server)).play(stories))
+        with client.Memory(server.url) as memory:
+            assert not [fault for batch in BATCHES.values() for fault in judge_batch(memory, batch, 0)]
 
 
 # ---- the test itself -------------------------------------------------------------------------------------------------
@@ -162,6 +180,15 @@ def test_every_known_limitation_is_still_reproducible(engine):
     assert not [limit.reason for limit in LIMITS if not any(map(limit.covers, breaches))]
 
 
+def plan_for_all_agents(memory, *, plan=client.Memory.plan_erasure, agent, **selection):
+    return plan(memory, **selection)
+
+
+def forget_by_prefix(memory, *, forget=client.Memory.forget, user):
+    for person in memory.people(prefix=user):
+        forget(memory, user=person.user)
+
+
 @pytest.mark.parametrize(
     ("law", "story", "method", "fault"),
     [
@@ -171,9 +198,24 @@ def test_every_known_limitation_is_still_reproducible(engine):
         (Law.AGREE, "a=written", "replay", lambda *_, **__: client.Replay([], [], [], [], [])),
         (Law.COPY, "a=written; b=move", "import_person", lambda *_, **__: None),
         (Law.REPEAT, "a=written", "add", lambda memory, text, user, **_: memory.add_many([{"text": text}], user=user)),
+        (Law.APART, "a=said; b=erase word@a", "plan_erasure", plan_for_all_agents),
+        (Law.APART, "a=recorded; b=forget user", "forget", forget_by_prefix),
     ],
 )
 def test_injected_fault_is_detected(learner_url, monkeypatch, law, story, method, fault):
     monkeypatch.setattr(client.Memory, method, fault)
     breaches = Engine(partial(FolderStore, learner_url)).play([parse_story(story)])
     assert law in {breach.law for breach in breaches if not find_limit(breach)}
+
+
+@pytest.mark.parametrize(
+    ("fault", "report"),
+    [
+        (lambda send, person, items: send(person, items[::-1]), "one by one"),
+        (lambda send, person, items: send(person, [item | {"agent": "guide"} for item in items]), "one by one"),
+        (lambda send, person, items: [send(person, [item]) for item in items], "has changed something"),
+    ],
+)
+def test_injected_fault_in_a_batch_is_detected(memory, fault, report):
+    batch = BATCHES["Session.add_many"]
+    assert report in str(list(judge_batch(memory, batch._replace(send=partial(fault, batch.send)), 0)))

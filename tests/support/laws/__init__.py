@@ -1,4 +1,4 @@
-"""Eight laws that users take for granted, checked on generated stories in which features meet.
+"""Ten laws that users take for granted, checked on generated stories in which features meet.
 
 A story is a line of steps. Each step has a label, names a row, and may aim at the thing of an earlier step:
 
@@ -12,6 +12,8 @@ breach. So a row says only what its user means, and meets all other features wit
     rows       what can happen
     readers    who looks afterwards
     replays    who looks back
+    bystanders who must not be affected
+    batches    the calls that take lists, which are compared without a story
     stories    which rows meet
     limits     the breaches that are accepted
     engine     plays and shrinks stories, and knows no feature

@@ -40,12 +40,14 @@ class Engine:
         self._ended: dict[Steps, Story] = {}
         self._replays: dict[Story, Replays] = defaultdict(Replays)
         self._names = (f"user{number}" for number in itertools.count())
+        self._has_bystanders = True
 
-    def play(self, stories: Iterable[Steps], *, replays_all: bool = True) -> list[Breach]:
+    def play(self, stories: Iterable[Steps], *, replays_all: bool = True, has_bystanders: bool = True) -> list[Breach]:
         """Run the stories, and return their distinct violations.
 
-        With `replays_all`, fully replay each one at the end.
+        With `replays_all`, fully replay each one at the end. Without `has_bystanders`, skip `Law.APART`.
         """
+        self._has_bystanders = has_bystanders
         by_events = defaultdict(list)
         for steps in stories:
             by_events[tuple(step.row for step in steps if step.row in WORLD)].append(steps)
@@ -80,6 +82,8 @@ class Engine:
         for step in steps[len(played) :]:
             story.shown = self.outcomes[played].shown
             story.is_judged = (*played, step) not in self.outcomes
+            if self._has_bystanders:
+                story.bystanders.begin_step(story)
             try:
                 failure = yield from _take_step(story, step)
             except NotApplicable:
@@ -91,9 +95,11 @@ class Engine:
             if played not in self.outcomes:
                 # Replays come first, because some readers store turns.
                 faults = self._replays[story].judge(story, is_thorough=replays_all and step == steps[-1])
+                strays = list(story.bystanders.judge(story))
                 shown = read_all(story)
                 found = [Breach(played, *failure)] if failure else _judge(story, played, shown)
                 found += [Breach(played, Law.AGREE, fault) for fault in faults]
+                found += [Breach(played, Law.APART, stray) for stray in strays]
                 self.outcomes[played] = Outcome(shown, found)
 
             outcome = self.outcomes[played]

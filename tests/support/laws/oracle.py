@@ -23,6 +23,8 @@ class Law(Enum):
     REPEAT = "Repeating a request changes nothing, now or later."
     REVERSE = "Doing a thing and taking it back changes nothing."
     AGREE = "Readers of one kind agree."
+    BATCH = "An accepted batch has the same effect as its items in order, and a refused atomic batch has none."
+    APART = "The data of a second user and of a second agent never changes, unless a step names it."
 
 
 class View(Flag):

@@ -133,7 +133,7 @@ _RECORDING = ("recorded", "recorded in batch", "recorded as model", "recorded by
 _RECORDING += ("recorded with metadata",)
 READERS = {
     "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!", statements=False)),
-    "list": Reader(View.LIST, lambda story: story.me.list()),
+    "list": Reader(View.LIST, lambda story: story.me.list(agent=story.agent)),
     "search": Reader(View.LIST, _search_memories, agrees_with="list"),
     "MCP list": Reader(View.HITS, lambda story: adapters.call_mcp(story, "list_memories"), agrees_with="MCP search"),
     "LangGraph": Reader(View.LIST, adapters.list_langgraph_items, is_partial=True),

@@ -7,6 +7,7 @@ import json
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import redirect_stdout
+from dataclasses import replace
 from typing import NamedTuple
 
 from mnemolog.cli.main import main
@@ -47,7 +48,7 @@ class Replays:
 
 def _take_snapshot(story) -> Snapshot:
     me = story.me
-    lists = {"memories": me.list(), "retired": me.list(retired=True)}
+    lists = {"memories": me.list(agent=story.agent), "retired": me.list(agent=story.agent, retired=True)}
     for chat in me.conversations(agent=story.agent):
         lists[f"chat {chat.name}"] = story.chat(chat.name).messages(withdrawn=True)
     by_id = {name: {item.id: item for item in items} for name, items in lists.items()}
@@ -68,7 +69,7 @@ def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> 
 
     for snapshot in snapshots:
         replay = story.memory.replay(user=snapshot.user, as_of=None if snapshot is present else snapshot.time)
-        replayed_lists = _group_items(replay)
+        replayed_lists = _group_items(story, replay)
         erased_ids = {item.id for item in replay.erased}
         if erased_ids & stored_ids:
             yield "lists a stored item as erased"
@@ -83,12 +84,12 @@ def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> 
 
 def _compare_by_name(story, snapshot: Snapshot) -> Iterator[str]:
     """Yield a fault if the replay of one session or conversation differs from that part of the user's replay."""
-    whole = _group_items(story.memory.replay(user=snapshot.user, as_of=snapshot.time))
+    whole = _group_items(story, story.memory.replay(user=snapshot.user, as_of=snapshot.time))
     label = next(reversed(whole))
     kind, _, name = label.partition(" ")
     if name:
         argument = "session" if kind == "session" else "conversation"
-        part = _group_items(story.memory.replay(user=snapshot.user, as_of=snapshot.time, **{argument: name}))
+        part = _group_items(story, story.memory.replay(user=snapshot.user, as_of=snapshot.time, **{argument: name}))
         if part != {"memories": [], "retired": [], label: whole[label]}:
             yield f"replays {label} differently by name"
 
@@ -116,10 +117,16 @@ def _compare_with_command(story, snapshot: Snapshot) -> Iterator[str]:
         yield "lists other erased items than the command"
 
 
-def _group_items(replay) -> defaultdict[str, list]:
-    lists = defaultdict(list, memories=replay.memories, retired=replay.retired)
-    for message in replay.messages:
-        lists[f"chat {message.conversation}"].append(message)
+def _group_items(story, replay) -> defaultdict[str, list]:
+    memories, retired, messages = (
+        [item for item in items if item.agent != story.bystanders.agent]
+        for items in (replay.memories, replay.retired, replay.messages)
+    )
+    lists = defaultdict(list, memories=memories, retired=retired)
+    for message in messages:
+        # Only a replay shows the system messages of a published turn.
+        metadata = {name: value for name, value in message.metadata.items() if name != "mnemolog.system"}
+        lists[f"chat {message.conversation}"].append(replace(message, metadata=metadata))
     for event in replay.events:
         lists[f"session {event.session}"] += [] if event.withdrawn else [event]
     return lists

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from mnemolog import SHARED
 from mnemolog.client import Conflict, NotFound
 from mnemolog.domain.aggregates.undo import is_abandonment
+from tests.support.laws.bystanders import Bystanders
 from tests.support.laws.oracle import Oracle, View
 from tests.support.laws.words import TOPICS, Thing, Word
 
@@ -47,6 +48,7 @@ class Story:
         self.store = store
         self.user = self.agent = name
         self.expect = Oracle()
+        self.bystanders = Bystanders(name)
         self.things: list[Thing] = []
         self.undos: list[AppliedUndo] = []
         self.last_learned: dict[str, str] = {}
@@ -97,7 +99,8 @@ class Story:
 
     def export_records(self) -> list[dict]:
         export = self.me.export()
-        return export["memories"] + export["messages"] + export["sessions"]
+        records = [row for row in export["memories"] + export["messages"] if row["agent"] != self.bystanders.agent]
+        return records + [row for row in export["sessions"] if row.get("deduplication_key") != self.bystanders.agent]
 
     def list_missing_sources(self) -> set[str]:
         ids = {item.id for item in self.given}

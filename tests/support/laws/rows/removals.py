@@ -74,6 +74,7 @@ def _erase(story, thing, **selection):
 def forget_user(story):
     need(story.export_records())
     story.send_twice(lambda: story.memory.forget(user=story.user))
+    story.bystanders.may_change(story.user)
     story.expect.may_hide_tools(story.things)
     _expect_turns_taken(story, [thing for thing in story.things if not thing.is_shared], View.ALL, with_copies=True)
 
@@ -101,7 +102,7 @@ def undo_memory(story, thing):
 
 
 def _undo(story, things, **selection):
-    plan = story.memory.undo(user=story.name_owner(things[0])["user"], **selection)
+    plan = story.memory.undo(**story.name_owner(things[0]), **selection)
     need(plan.changes)  # An empty plan would only repeat an earlier undo, and share its reversal.
     story.send_twice(plan.apply)
     story.undos.append(AppliedUndo(plan.id, story.label, things[0], story.shown["context"]))

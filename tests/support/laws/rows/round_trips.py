@@ -49,4 +49,4 @@ def edit_and_take_back(story, thing):
     need(thing.chat != "thread" and not question.withdrawn)
     turn = story.chat(thing.chat).begin_turn("Never mind.", edits=question.id)
     turn.finish("Very well.")
-    story.me.undo(conversation=thing.chat, since=turn.question.created).apply()
+    story.me.undo(agent=story.agent, conversation=thing.chat, since=turn.question.created).apply()

@@ -87,6 +87,7 @@ def _sweep(story, **policy):
     erased_ids = story.list_missing_sources() | story.list_undone_sources()
     had_history = story.is_history_stored()
     yield partial(story.store.sweep, **policy)
+    story.bystanders.may_change()
     story.has_history_expired |= had_history and not story.is_history_stored()
     story.expired_ids |= story.list_missing_sources() - erased_ids
 
@@ -112,6 +113,7 @@ def restore_backup(story):
     if story.backup is None:  # The store has only just made a backup, so nothing is lost.
         return
 
+    story.bystanders.may_change()
     label, user = story.backup
     if user != story.user or story.history_label > label:  # The backup lacks the synced history.
         story.history = []
