@@ -10,11 +10,12 @@ import argparse
 import logging
 import os
 import shutil
+import signal
 import sys
 import tempfile
 import time
 import traceback
-from contextlib import closing, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 import httpx
@@ -31,6 +32,11 @@ from tests.support.redis_servers import KvrocksServer, RedisServer
 _ROLES = ("router", "sequencer", "projector")
 _CUTS_PER_LOG = 10
 """Every check reads the whole log, so after this many cuts it is cheaper to start a new deployment."""
+_CLEANUP_SECONDS = 60
+
+
+class TooSlow(KeyboardInterrupt):
+    """Raised when a scenario's time is up. Like Ctrl-C, it passes through asyncio and the clients' retry loops."""
 
 
 def main() -> int:
@@ -38,6 +44,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make kill", description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how often each process is killed")
     parser.add_argument("--rate", type=int, default=220, help="commands a second that are published meanwhile")
+    parser.add_argument("--seconds", type=int, default=300, help="the time after which a scenario fails")
     parser.add_argument("--only", choices=ACTS, action="append", help="one kind of kill or cut; may be repeated")
     parser.add_argument("--kvrocks", action="store_true", help="with Kvrocks in Redis' place (see TEST_KVROCKS)")
     options = parser.parse_args()
@@ -99,11 +106,12 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
     """Run one scenario, print its result, and return whether it passed."""
     began = time.monotonic()
     try:
-        still, rate, facts = strike(deployment, ACTS[name], options.rate)
+        with limit_time(options.seconds):
+            still, rate, facts = strike(deployment, ACTS[name], options.rate)
         assert name not in {*CUTS, "qdrant_node"} or still <= RESUME_SECONDS, (
             f"work has resumed only after {still:.1f} s"
         )
-    except (AssertionError, httpx.HTTPStatusError) as error:
+    except (AssertionError, httpx.HTTPStatusError, TooSlow) as error:
         _say(f"{name} {run}/{options.runs}: WRONG: {error}")
         traceback.print_tb(error.__traceback__)
         return False
@@ -112,6 +120,23 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
         f" {facts} facts right, {time.monotonic() - began:.0f} s in all"
     )
     return True
+
+
+@contextmanager
+def limit_time(seconds: float):
+    """Raise TooSlow in the main thread once the time is up, and again if the cleanup hangs too."""
+
+    def interrupt(*_):
+        message = f"it has not ended after {seconds} s"
+        raise TooSlow(message)
+
+    previous = signal.signal(signal.SIGALRM, interrupt)
+    signal.setitimer(signal.ITIMER_REAL, seconds, _CLEANUP_SECONDS)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
 
 
 def _keep_logs(place: Path) -> Path:

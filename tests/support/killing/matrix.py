@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
 
-from kafka import KafkaAdminClient
+from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
 
 from mnemolog.domain.values.ids import partition_of, slot_of
 from mnemolog.domain.values.records import CommandRecord
@@ -28,7 +28,6 @@ from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.killing.qdrant_nodes import qdrant_node
 from tests.support.killing.verdict import verdict
-from tests.support.system.sequencers import everything
 from tests.support.waiting import until
 
 _BEFORE, _AFTER = 1.5, 2.0
@@ -82,9 +81,18 @@ def offsets(deployment: Deployment, load: Load) -> float:
 
 
 async def _read_commands(cluster: Cluster, partition: int) -> list[CommandRecord]:
-    log = KafkaLog(cluster)
+    """Return the commands that a partition has now. The load keeps writing, so an empty page may never come."""
+    place = TopicPartition(cluster.topic(COMMANDS), partition)
+    with closing(KafkaConsumer(bootstrap_servers=cluster.servers.split(","))) as consumer:
+        end = consumer.end_offsets([place])[place]
+
+    log, offset, records = KafkaLog(cluster), 0, []
     try:
-        return await everything(log, "commands", partition)
+        while offset < end:
+            if page := await log.commands(partition, offset, 1_000):
+                records += page
+                offset = page[-1].offset + 1
+        return records
     finally:
         await log.close()
 
