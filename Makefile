@@ -101,7 +101,7 @@ check: $(READY) ## Check lint, format, types, spelling, imports, generated docs 
 	$(PY) -m pytest -q tests/unit/test_imports.py tests/unit/tools/test_documents.py
 	$(if $(OFFLINE),,$(PY) -m tools.advisories)
 
-bench: $(READY) ## Run the benchmarks (ARGS="--large" adds those with a million facts)
+bench: $(READY) ## Run the benchmarks (ARGS=peers compares other stores)
 	@$(PY) -m bench $(ARGS)
 
 docs: $(READY) ## Regenerate the reference pages and schemas

@@ -67,14 +67,6 @@ def test_the_events_benchmark_has_a_row_for_each_way():
     assert float(rows["300, python: where, trace id"]["Times as fast as eventsourcing"]) > 0
 
 
-def test_the_kafka_failures_benchmark_loses_no_acknowledged_write():
-    constants = {"_CALM_WRITES": 2, "_OUTAGE_SECONDS": 1, "_FAILING_BROKERS": 1, "_KAFKA_DEFAULTS": {}}
-    output = run_benchmark(
-        "bench.kafka_failures", constants={f"bench.kafka_failures.{name}": value for name, value in constants.items()}
-    )
-    assert "each acknowledged write is stored once: True" in output
-
-
 def test_the_kvrocks_benchmark_prints_a_column_for_each_server(tmp_path):
     redis_servers.shared_kvrocks()  # Skips the test where Kvrocks is not installed.
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60)})

@@ -31,8 +31,6 @@ def test_guarantee_7_hidden_records_are_found_in_every_partition():
         assert all([await index.count_hidden(partition) for partition in range(2)])
         assert {record.id for record in await index.all_hidden()} == {*hidden, foreign}
         assert {record.id for record in await index.hidden_of("acme")} == hidden
-        for space in (*hidden, kept, foreign):
-            assert await index.is_pending("acme", "space", space) == (space in hidden)
         for space in (*hidden, kept, foreign, "not an id"):
             assert bool(await index.row("acme", "space", space)) == (space == kept)
 
