@@ -6,8 +6,6 @@ import difflib
 import re
 from collections.abc import Sequence
 
-from mnemolog.removed_names import find_replacement
-
 _MAX_NAME_CHARACTERS = 40
 _SYNONYMS = (
     {"user", "userid", "username", "uid", "person", "personid", "owner", "invoker", "invokerid"},
@@ -42,8 +40,6 @@ def guess_name(name: str, known_names: Sequence[str]) -> str | None:
 
 def describe_unknown(noun: str, name: str, known_names: Sequence[str]) -> str:
     """Return the message for a field or parameter that does not exist."""
-    if replacement := find_replacement(name, known_names):
-        return f"there is no such {noun}; use `{replacement}`"
     suggestion = guess_name(name, known_names)
     hint = f" (did you mean `{suggestion}`?)" if suggestion else ""
     return f"there is no such {noun}; valid names: {', '.join(known_names) or 'none'}{hint}"

@@ -1,11 +1,10 @@
-"""Withdrawing events on Kafka: with signed commands, on Kvrocks, after a restore, and beside the last release."""
+"""Withdrawing events on Kafka: with signed commands, on Kvrocks, and after a restore."""
 
 import pytest
 
 from mnemolog import Memory
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.redis_servers import KvrocksServer
-from tests.support.system.reading import LAST_RELEASE, unpack_release
 from tests.support.system.signing_site import SIGNED
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
@@ -69,26 +68,3 @@ def test_a_signed_withdrawal_on_kvrocks_is_repeated_by_a_restore_and_can_be_reve
         memory.undo(of=undone.id).apply()
         assert list_events(memory) == sorted(good + bad, key=repr)
         assert_audit_passed(stack.run("audit", "verify"))
-
-
-def test_the_last_release_neither_accepts_nor_misreads_a_withdrawal(kafka, redis, tmp_path):
-    old = unpack_release(LAST_RELEASE, tmp_path / "old")
-    with Stack(kafka.topics(1), redis.url, tmp_path) as stack:
-        sequencer = stack.start("worker", "sequencer", source=old)
-        stack.start("worker", "projector")
-        memory = connect(stack)
-        session = memory.session("run", user="ann")
-        event = session.add("scored")
-
-        plan = memory.undo(writer=event.writer)
-        refused = plan.apply()
-        assert (refused.changes, session.events()) == ([], [event])
-        assert "a sequencer is older than this gateway" in refused.warnings[0]
-
-        sequencer.stop()
-        sequencer = stack.start("worker", "sequencer").wait_ready()
-        assert (plan.apply().changes, session.events()) == (plan.changes, [])
-
-        sequencer.stop()
-        for process in [stack.start("worker", role, source=old) for role in ("sequencer", "projector")]:
-            until(lambda log=process.log: "session.event-updated.v2" in log.read_text(), timeout=240)

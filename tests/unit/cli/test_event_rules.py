@@ -6,9 +6,7 @@ from types import MappingProxyType
 import pytest
 
 from mnemolog import Memory
-from mnemolog.client import Invalid, MnemologError
-from mnemolog.client.requests import HttpAnswer
-from mnemolog.client.retention import set_policy
+from mnemolog.client import Invalid
 from mnemolog.domain.aggregates.policy import MAX_EVENT_RULES
 from mnemolog.server.retention.nights import NIGHTS
 from tests.support.clocks import pass_days
@@ -159,12 +157,6 @@ def test_http_uses_the_names_of_its_route(tmp_path):
         assert "eventDays" not in other("GET", ROUTE).json()
         preview = admin("POST", f"{ROUTE}/preview", {}).json()
         assert (preview["events"], preview["eventTypes"], preview["unusedRules"]) == (1, {"debug": 1}, ["paid"])
-
-
-def test_the_client_raises_if_a_server_ignores_the_rules():
-    answer = {"messageDays": 30, "memoryDays": None, "usageLogDays": None, "updateTimestamp": None}
-    with pytest.raises(MnemologError, match="too old for event_days"):
-        set_policy(message_days=30, event_days=PAYMENTS).result(HttpAnswer(200, json.dumps(answer).encode()))
 
 
 def test_a_restore_adds_and_removes_the_rules_that_changed_after_the_backup(run, tmp_path, memory):

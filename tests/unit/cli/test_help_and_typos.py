@@ -90,24 +90,24 @@ def test_an_option_may_be_abbreviated() -> None:
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
-        ("audit show --invoker ann", "use --user"),
-        ("audit replay --at=now", "use --as-of"),
-        ("audit verify -j 2", "use --jobs"),
-        ("log show --last 3", "use --limit"),
-        ("log show -f", "use --follow"),
-        ("events -n 3", "use --limit"),
-        ("list --data-dir x", "use --data"),
-        ("list --server http://memory", "use --to"),
-        ("keys renew key.json --url http://memory", "use --to"),
-        ("people erase ann --preview", "use --dry-run"),
+        ("audit show --invoker ann", "unrecognized arguments: --invoker"),
+        ("audit replay --at=now", "unrecognized arguments: --at"),
+        ("audit verify -j 2", "unrecognized arguments: -j"),
+        ("log show --last 3", "unrecognized arguments: --last"),
+        ("log show -f", "unrecognized arguments: -f"),
+        ("events -n 3", "unrecognized arguments: -n"),
+        ("list --data-dir x", "unrecognized arguments: --data-dir"),
+        ("list --server http://memory", "unrecognized arguments: --server"),
+        ("keys renew key.json --url http://memory", "unrecognized arguments: --url"),
+        ("people erase ann --preview", "unrecognized arguments: --preview"),
         ("erase owner --agent planner --user ann", "give AGENT as a positional argument"),
-        ("erase owner planner --invoker=ann", "give USER as a positional argument"),
+        ("erase owner planner --user=ann", "give USER as a positional argument"),
         ("erase memory --id AB", "as a positional argument"),
-        ("import notes --new-form", "leave it out"),
+        ("import notes --new-form", "unrecognized arguments: --new-form"),
         ("worker --role all", "give ROLE as a positional argument"),
     ],
 )
-def test_a_removed_option_is_refused_with_its_replacement(typed, says, capsys):
+def test_a_removed_option_is_refused(typed, says, capsys):
     with pytest.raises(SystemExit) as ended:
         parser().parse_args(typed.split())
     assert ended.value.code == 2

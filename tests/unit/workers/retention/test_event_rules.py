@@ -112,15 +112,11 @@ def test_a_rule_that_is_set_during_a_sweep_applies_from_the_next_batch(deploymen
     assert list_types(deployment) == ["payment.approved"]
 
 
-def test_a_worker_that_does_not_know_the_rules_cannot_expire_events(deployment):
-    """A worker of 0.12.0 sends the same commands, but without the header."""
-    add_events(deployment, "order", "payment.approved", "payment.approved")
+def test_a_sweep_sends_the_header_that_the_last_releases_sequencer_requires(deployment):
+    add_events(deployment, "order", "payment.approved")
     deployment.send(set_retention(message_days=7))
-    propose = deployment.propose
-    deployment.propose = lambda envelopes: propose([envelope._replace(types_checked=False) for envelope in envelopes])
-    assert deployment.sweep(NOON + 8 * DAY, deployment.worker()) == {}
-    assert len(list_events(deployment)) == 2
-    assert deployment.sweep(NOON + 8 * DAY) == {(TENANT, "events"): 2}
+    assert deployment.sweep(NOON + 8 * DAY) == {(TENANT, "events"): 1}
+    assert [sent.types_checked for sent in deployment.sent if isinstance(sent.command, ExpireRecord)] == [True]
 
 
 def test_a_session_needs_one_erasure_for_each_period_and_not_for_each_type(deployment):
