@@ -1,6 +1,6 @@
 """Keep expired text out of prompts while a folder catches up on a missed retention sweep.
 
-1. During the sweep, the holder answers calls in `PROMPT_SOURCES` with the `SWEEPING` status instead of running them.
+1. During the sweep, the holder answers calls marked `recalls` with the `SWEEPING` status instead of running them.
    `retry_after` is the time left until `WAIT_SECONDS` after the folder was opened.
 2. The caller waits by retrying, so the wait survives a change of holder and never delays the holder's exit.
 3. At its deadline, a program logs a warning and sets `Call.accepts_overdue`. A hook continues without context instead.
@@ -13,18 +13,6 @@ from http import HTTPStatus
 
 from mnemolog.folder.sharing.protocol import HolderReply
 
-PROMPT_SOURCES = frozenset(
-    {
-        "look_ups.run",
-        "memories.search",
-        "recall.context",
-        "recall.search_messages",
-        "turns.begin",
-        "turns.regenerate",
-        "turns.sync",
-    }
-)
-"""The use cases that search, or that choose what goes into a prompt."""
 SWEEPING = HTTPStatus.TOO_EARLY
 WAIT_SECONDS = 30.0
 CLOSING_SECONDS = 2.0

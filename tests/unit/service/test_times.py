@@ -8,17 +8,22 @@ import pytest
 from pydantic import ValidationError
 
 from mnemolog import Memory, MemoryEvent, SessionEvent
+from mnemolog.api import ROUTES
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.client import Invalid
 from mnemolog.client.importer.times import parse_time
 from mnemolog.client.requests import make_request
+from mnemolog.domain.aggregates.maintenance import ExtractedTarget
 from mnemolog.domain.aggregates.memory import NewMemory
 from mnemolog.domain.aggregates.undo import SetText
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.schema import FROM_LOG, validate
 from mnemolog.domain.values.time_input import check_local_time, check_time
 from mnemolog.domain.values.times import extend_day, from_text, to_text
+from mnemolog.local_times import END_FIELDS, TIME_FIELDS
 from mnemolog.service.recall_times import resolve_range
+from mnemolog.service.services import find_signature
+from mnemolog.service.timezone_argument import find_times
 from mnemolog.settings.settings import BadConfiguration
 from mnemolog.timezones import parse_timezone
 
@@ -254,6 +259,19 @@ def test_an_undos_period_for_answers_includes_its_last_day(memory):
 
 
 @pytest.mark.usefixtures("in_berlin")
+def list_times(times):
+    for name, nested in times.items():
+        yield from [(name, nested)] if isinstance(nested, bool) else list_times(nested)
+
+
+def test_the_client_knows_every_time_that_the_server_takes():
+    """The client cannot import the server's models, so it recognises times by their names."""
+    models = [*(find_signature(name).request for name in ROUTES), MemoryEvent, SessionEvent, ExtractedTarget]
+    times = {time for model in models for time in list_times(find_times(model))}
+    times -= {("imported", False), ("expected", False)}  # An export is text already, and `expected` may be a number.
+    assert times | {("created_at", False)} == {(name, name in END_FIELDS) for name in TIME_FIELDS}
+
+
 def test_times_in_a_body_or_in_metadata_are_never_converted(memory):
     due = datetime.fromisoformat("2030-05-01T09:00")
     values, texts = {"created": due, "until": due.date()}, {"created": "2030-05-01T09:00:00", "until": "2030-05-01"}
