@@ -21,9 +21,9 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import SigningKey, instant, read_grant, renewal_message, signed_headers
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.inputs.text_files import json_of
 from mnemolog.producers.errors import Invalid, NotAllowed, Unavailable
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
-from mnemolog.text_files import json_of
 
 _RETRY_MICROSECONDS = 60 * SECOND
 RENEWING = "mnemolog-renewal"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from mnemolog.arguments import Name
 from mnemolog.client.models import Json
 from mnemolog.client.requests import ClientRequest, make_request
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.inputs.arguments import Name
 
 OnIndexed = Callable[[int, int], None]
 """Called with the number of indexed texts and the total."""

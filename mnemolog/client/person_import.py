@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mnemolog.arguments import Name
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Json
 from mnemolog.client.requests import ClientRequest, make_request
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.inputs.arguments import Name
 
 _COUNTS = ("memories", "messages", "spaces", "sessions", "events", "kept")
 

@@ -35,7 +35,7 @@ def read_token(file: str | None, memory: Path | str) -> str | None:
     if isinstance(memory, Path):
         message = "--token-file requires a server: specify one with --to"
         raise MnemologError(message)
-    from mnemolog.text_files import text_of
+    from mnemolog.inputs.text_files import text_of
 
     try:
         token = text_of(Path(file).expanduser().read_bytes()).strip()

@@ -21,11 +21,11 @@ from mnemolog.domain.integrity.signatures import read_grant
 from mnemolog.domain.values import condition_parser
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.gateway.sap.odata import parse_filter
+from mnemolog.inputs.text_files import json_of
 from mnemolog.producers import Invalid
 from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile
 from mnemolog.service.errors import ServiceError
-from mnemolog.text_files import json_of
 from tests.support.mutation import PIECES, changed
 from tests.support.signing import granted
 

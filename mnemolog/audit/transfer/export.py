@@ -32,7 +32,7 @@ from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
 from mnemolog.domain.values.streams import fact_key
-from mnemolog.text_files import text_of
+from mnemolog.inputs.text_files import text_of
 
 AnyManifest = TypeVar("AnyManifest")
 

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from mnemolog.domain.events.json_input import parse_input
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.numbers import InexactNumber
-from mnemolog.text_files import check_line, explain_json_error
+from mnemolog.inputs.text_files import check_line, explain_json_error
 
 _COMMENT_PREFIXES = ("#", "//", "```")
 _SPREADSHEET_LINE = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')

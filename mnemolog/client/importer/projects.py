@@ -15,11 +15,11 @@ from contextlib import suppress
 from itertools import chain, islice
 from pathlib import Path, PurePath, PureWindowsPath
 
-from mnemolog import text_files
 from mnemolog.client.importer.fields import Fields, as_dict, find_name
 from mnemolog.client.importer.files import MARKDOWN, ExportFile, describe_file
 from mnemolog.client.importer.items import Project
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.inputs import text_files
 from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")

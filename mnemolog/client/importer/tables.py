@@ -15,7 +15,7 @@ from mnemolog.client.importer.items import Problem, Record
 from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, find_subjects, parse_memory_row, parse_row
 from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.text_files import check_line
+from mnemolog.inputs.text_files import check_line
 
 _SAMPLE_LINES = 500  # how many lines to read to decide whether `author` contains roles
 _LEAST_ROLE_SHARE = 1 / 3

@@ -13,6 +13,7 @@ from typing import Any
 from pydantic import Field, field_validator, model_validator
 
 from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.inputs.timezones import parse_timezone
 from mnemolog.projections.event_search import FoundEvent
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.events.event_pages import visit_matches
@@ -22,7 +23,6 @@ from mnemolog.service.models import ResultModel
 from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall_times import Timezone
 from mnemolog.service.timezone_argument import apply_timezone
-from mnemolog.timezones import parse_timezone
 
 _QUARTER_HOUR = 900 * SECOND
 """Days begin on a quarter hour in every time zone, so clients can add these counts up into local days."""

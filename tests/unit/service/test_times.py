@@ -20,12 +20,12 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.schema import FROM_LOG, validate
 from mnemolog.domain.values.time_input import check_local_time, check_time
 from mnemolog.domain.values.times import extend_day, from_text, to_text
-from mnemolog.local_times import END_FIELDS, TIME_FIELDS
+from mnemolog.inputs.local_times import END_FIELDS, TIME_FIELDS
+from mnemolog.inputs.timezones import parse_timezone
 from mnemolog.service.recall_times import resolve_range
 from mnemolog.service.services import find_signature
 from mnemolog.service.timezone_argument import find_times
 from mnemolog.settings.settings import BadConfiguration
-from mnemolog.timezones import parse_timezone
 
 pytestmark = pytest.mark.unit
 

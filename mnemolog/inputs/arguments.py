@@ -13,7 +13,7 @@ from typing import Any
 
 from mnemolog.domain.chat.model_apis.objects import dump_object
 from mnemolog.domain.values.errors import Invalid
-from mnemolog.model_values import dump_model, is_model
+from mnemolog.inputs.model_values import dump_model, is_model
 
 Name = str | int | uuid.UUID
 """An id or a name. It is stored as text, so 42 and "42" are the same."""

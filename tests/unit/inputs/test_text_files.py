@@ -7,7 +7,7 @@ import random
 import pytest
 
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.text_files import check_line, json_of, lines, text_of
+from mnemolog.inputs.text_files import check_line, json_of, lines, text_of
 
 pytestmark = pytest.mark.unit
 TEXT = '{"name": "Zoë Müller"}\n{"name": "李"}'

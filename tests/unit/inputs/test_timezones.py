@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from mnemolog.timezones import parse_timezone
+from mnemolog.inputs.timezones import parse_timezone
 
 pytestmark = pytest.mark.unit
 
