@@ -66,6 +66,12 @@ def test_guarantee_7_a_sweep_and_its_preview_keep_only_the_held_shared_memories(
     assert not memory.list(user=SHARED)
 
 
+def assert_deletions_are_rejected(publisher, rule):
+    erasure = publisher.publish("owner.erase-owner.v1", {"target": {"agent": "assistant", "invoker": SHARED}})
+    for receipt in (erasure, publisher.delete_memory(memory_id=rule.id)):
+        assert publisher.outcome(receipt).result.reason == "held"
+
+
 def test_guarantee_7_a_deletion_published_directly_to_the_log_removes_no_shared_memory_during_a_hold(
     memory, operate, tmp_path
 ):
@@ -73,8 +79,7 @@ def test_guarantee_7_a_deletion_published_directly_to_the_log_removes_no_shared_
     note = memory.add("Ann likes tea.", user="ann")
 
     with Publisher(FolderPublishing(Settings(data=tmp_path, model="hashing"), "local", "agent/shop")) as publisher:
-        publisher.delete_memory(memory_id=rule.id)
-        publisher.publish("owner.erase-owner.v1", {"target": {"agent": "assistant", "invoker": SHARED}})
+        assert_deletions_are_rejected(publisher, rule)
         publisher.outcome(publisher.delete_memory(memory_id=note.id))
         assert (memory.count(user=SHARED), memory.count(user="ann")) == (2, 0)
 
@@ -88,7 +93,6 @@ def test_guarantee_7_a_published_deletion_removes_only_shared_memories_that_are_
     memory.close()
 
     with serve_folder(tmp_path) as url, Publisher(url) as publisher, Memory(url) as served:
-        publisher.delete_memory(memory_id=rule.id)
-        publisher.publish("owner.erase-owner.v1", {"target": {"agent": "assistant", "invoker": SHARED}})
+        assert_deletions_are_rejected(publisher, rule)
         publisher.outcome(publisher.delete_memory(memory_id=other_rule.id))
         assert served.list(user=SHARED) == [rule]
