@@ -41,7 +41,7 @@ class Change:
     - `writer` made the change at `time`. `user` and `agent` own the item, and are None for removed items.
     """
 
-    cursor: str = field(compare=False)  # Two reads can give one change different cursors.
+    cursor: str = field(compare=False)  # Not compared, because reading a change twice can give different cursors.
     what: str
     kind: str
     id: str
@@ -89,7 +89,10 @@ class Follower:
         return page.changes
 
     def outlasts(self, error: Unavailable) -> bool:
-        """Return whether to wait for the end of an outage. A first request fails as usual: the URL may be wrong."""
+        """Return whether to keep waiting during an outage.
+
+        If the first request fails, the error is raised as usual, because the URL may be wrong.
+        """
         if not (self._follows and self._has_connected) or isinstance(error, MemoryClosed):
             return False
         if not self._has_warned:

@@ -18,7 +18,7 @@ _CLIENT = re.compile(rb"^id=\d+ addr=\S+", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The INFO lines that name a server's process, and those that name its role and the history of its data.
+    """The INFO lines that identify a server's process, and those that give its role and replication history.
 
     Both are empty if INFO is not allowed.
     """
@@ -50,8 +50,8 @@ class Identity:
 class IdentityReader:
     """Identifies the servers that one client's connections reach.
 
-    Kvrocks has no run id, and two containers can share both their process id and their start time. So a Kvrocks server
-    counts as the same for as long as it has one of the connections that it had last time, from any process.
+    Kvrocks has no run id, and two containers can have the same process id and start time. We therefore recognise a
+    Kvrocks server by its clients: it is the same server if any connection that it listed last time is still open.
     """
 
     def __init__(self) -> None:

@@ -25,7 +25,7 @@ class SpillingDict(MutableMapping[str, _V]):
         self._recent: dict[str, _V] = {}  # these override the file's entries
         self._file: sqlite3.Connection | None = None
         self._used_buckets = bytearray()
-        """Marks the hash buckets of the file's keys, so that looking up a new key rarely needs a query."""
+        """Flags the hash buckets that contain a key in the file, so that most lookups of new keys skip the query."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the entries in batches, so that neither process ever holds all of them as objects."""

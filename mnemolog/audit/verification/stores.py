@@ -236,7 +236,8 @@ async def row_differences(
             wrong[row.key] = text
 
     on_compared(compared, compared)
-    if not wrong and len(stored_keys) == expected_count:  # Each stored row is expected, so none can be missing.
+    # All stored rows matched and the counts agree, so no row is missing.
+    if not wrong and len(stored_keys) == expected_count:
         return wrong
     wanted_keys = folded.rows if rows is None else rows
     for key in wanted_keys:
@@ -272,7 +273,8 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     if (packed := folded.packed.get(row.key)) is None:
         return f"row {row.key} exists, but should not according to the log"
     text, places = _unpack_row(packed)
-    # Equal text proves equal values. Otherwise the order of fields or the spelling of a float may differ.
+    # Compare the text first, because that is fast. If it differs, the values may still be equal, for example if the
+    # fields are in another order.
     if row.said != text.decode():
         expected_fields, stored_fields = canonical_json.reread(text), row.fields
         if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):

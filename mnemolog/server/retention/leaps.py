@@ -1,7 +1,8 @@
 """Pause retention for a day after the clock leaps far ahead.
 
-A starting process cannot tell a wrong clock from a long pause. Erasing is permanent, so it waits until the new time has
-lasted. Shorter leaps look like holidays, and are trusted.
+When a process starts, it cannot tell whether the clock is wrong or the deployment was just stopped for a long time.
+Erasing is permanent, so it waits a day to see whether the clock is corrected. Shorter gaps, such as a holiday, are
+trusted.
 """
 
 from __future__ import annotations
@@ -32,10 +33,10 @@ class LeapGuard:
         self._has_warned = False
 
     def trusts(self, now: int, last_swept: int) -> bool:
-        """Return whether data may be erased for its age at `now`. Raises OSError."""
+        """Return whether the clock can be trusted enough to erase expired data at `now`. Raises OSError."""
         first_seen = self._first_seen.read()
         if now - last_swept < LONG:
-            if first_seen is not None:  # A later leap must not count the time since this one.
+            if first_seen is not None:  # Clear the saved time, so that the next leap gets a full pause.
                 self._first_seen.clear()
             self._has_warned = False
             return True

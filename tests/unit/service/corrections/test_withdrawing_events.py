@@ -159,7 +159,7 @@ def test_guarantee_4_a_reader_of_every_listed_event_can_append(memory, writer, r
     bad = score(5)
     undone = memory.undo(writer=writer).apply()
     assert run.events(after=bad[-1].sequence) == []
-    assert not caplog.records  # A reader who has seen the withdrawn events is not beyond the end.
+    assert not caplog.records  # Reading after the withdrawn events must not log a warning about being beyond the end.
 
     assert run.add("closed", expected=1).sequence == 6
     memory.undo(of=undone.id).apply()

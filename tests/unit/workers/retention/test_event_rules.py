@@ -49,7 +49,7 @@ def list_types(deployment):
 
 
 def sweep_after(deployment, command):
-    """Sweep, and decide `command` after the worker has read its first batch, but before that batch."""
+    """Run a sweep, and apply `command` after the worker has read its first batch, but before that batch is decided."""
     waiting, propose = [command], deployment.propose
 
     async def overtake(envelopes):
