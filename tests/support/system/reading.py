@@ -18,7 +18,7 @@ from tests.support.waiting import until
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}
 
-LAST_RELEASE = "c2a0942d"
+LAST_RELEASE = "187f241c"
 
 
 def unpack_release(commit, folder, paths=("mnemolog", "producers", "projections", "workers")):

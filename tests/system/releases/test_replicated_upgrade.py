@@ -112,14 +112,14 @@ def test_guarantee_5_an_upgrade_under_load_fails_no_write_and_keeps_a_followers_
         stack.start("worker", "projector").wait_ready()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port
         gateway.stop()
+        stack.start("worker", "router").wait_ready()
+        old["router"].stop()
         old["projector"].stop()
         let_everybody_work()
         for sequencer in (old["sequencer"], second_sequencer):
             stack.start("worker", "sequencer").wait_ready()
-            sequencer.stop(may_meet_new_facts=True)
+            sequencer.stop()
             let_everybody_work()
-        stack.start("worker", "router").wait_ready()
-        old["router"].stop()
         stack.start("worker", "retention").wait_ready()
         let_everybody_work()
 

@@ -187,7 +187,7 @@ def start_release(stack, old):
 
 def replace_worker(stack, role, old_workers):
     successor = stack.start("worker", role).wait_ready()
-    old_workers[role].stop(may_meet_new_facts=role == "sequencer")
+    old_workers[role].stop()
     return successor
 
 
@@ -249,13 +249,12 @@ def test_a_rolling_upgrade_fails_no_calls_and_loses_no_data(kafka, redis, tmp_pa
         before["gateway"].stop()
         let_client_work()
         replace_worker(stack, "vectors", before)
+        after = {"router": replace_worker(stack, "router", before)}
         before["projector"].stop()
         let_client_work()
 
-        after = {}
-        for role in ("sequencer", "router"):
-            after[role] = replace_worker(stack, role, before)
-            let_client_work()
+        after["sequencer"] = replace_worker(stack, "sequencer", before)
+        let_client_work()
         stack.start("worker", "retention").wait_ready()
         check_published_turn(cluster, url)
         assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
@@ -306,7 +305,8 @@ def test_learning_catches_up_after_a_rolling_upgrade_and_learns_nothing_twice(ka
         say(gateway, "boat")
         wait_learned(gateway)
 
-        replace_worker(stack, "vectors", before)
+        for role in ("vectors", "router"):
+            replace_worker(stack, role, before)
         for role in ("projector", "extraction"):
             before[role].stop()
         say(gateway, "street")

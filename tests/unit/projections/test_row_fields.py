@@ -32,6 +32,7 @@ CONTENT = {
     *("group", "role", "name", "title", "given", "question", "command", "withdrawn", "undo"),
     *("description", "llm_model_name", "llm_base_url", "custom_instructions", "deduplication_key"),
     *("space", "participants", "lifecycle_strategies", "version", "named", "sequence", "body", "type", "emitter"),
+    *("system", "cloudevent"),
 }
 """Exports and replays show these fields."""
 TIMES = {"created", "updated", "expires", "occurred"}
@@ -41,6 +42,7 @@ ORIGINAL_TIMES = {"known", "said"}
 REPLAY_ONLY = {
     *("invoker", "user", "number", "extraction_due", "kept", "regenerated", "writer", "editor", "stored"),
     *("piece", "seen_by", "partly", "unread", "learn", "learner", "forgotten", "outdated", "closed", "delayed"),
+    "dated",
 }
 INTERNAL = {"ordinal", "source", "text_version", "touched", "moved", "original", "base"}
 
@@ -80,7 +82,7 @@ def test_an_export_shows_content_and_times_and_nothing_else():
 
 
 def test_a_replay_shows_every_field_that_is_not_internal():
-    times = TIMES | ORIGINAL_TIMES | {"stored"}
+    times = TIMES | ORIGINAL_TIMES | {"stored", "dated"}
     row = dict.fromkeys(CONTENT | REPLAY_ONLY | INTERNAL, 1) | dict.fromkeys(times, NOON)
     shown = rows.PastRow("memory", "key", row).to_json()
     assert shown.keys() == {"kind"} | row.keys() - INTERNAL
@@ -105,4 +107,4 @@ def test_outlines_have_every_field_that_the_audits_read_by_name():
     sources = [path for folder in ("audit", "service/audit", "cli/audit") for path in (PACKAGE / folder).rglob("*.py")]
     text = "".join(path.read_text("utf-8") for path in sources)
     read_fields = set(re.findall(r"""\.fields(?:\[|\.get\()["'](\w+)""", text))
-    assert read_fields - rows._OUTLINE_FIELDS == {"session", "content"}
+    assert read_fields - rows._OUTLINE_FIELDS == {"session", "content", "system"}
