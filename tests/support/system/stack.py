@@ -30,11 +30,10 @@ class Process:
         until(lambda: self.read_health().get("status") == "ready", pause=0.3, timeout=240)
         return self
 
-    def stop(self, *, may_meet_new_facts=False):
-        """Stop the process. A sequencer of an earlier release may have exited, if it followed a newer sequencer."""
+    def stop(self):
         self.popen.terminate()
         code, log = self.popen.wait(120), self.log.read_text()
-        assert code == 0 or (may_meet_new_facts and "space.salt-created.v1" in log), log[-3_000:]
+        assert code == 0, log[-3_000:]
 
 
 class Stack(contextlib.ExitStack):

@@ -48,6 +48,10 @@ def test_guarantee_3_a_retry_through_either_gateway_is_stored_once_and_whole_aft
                 send(gateway, user, attempt)
         with pytest.raises(MnemologError, match="a sequencer is older"):
             memory.session("s", user="ann").add("sent", metadata={"release": 14})
+        names = {"tenant": "local", "actor": "agent/shop", "topic_prefix": stack.cluster.prefix}
+        with Publisher(stack.cluster.servers, inbox=False, **names) as publisher:
+            receipt = publisher.publish(SessionEvent(user="ann", session="s", type="sent", metadata={"release": 14}))
+            assert "a sequencer is older" in publisher.outcome(receipt, 180).result.detail
 
         for process in (old, projectors[0], sequencer):
             process.stop()
