@@ -268,6 +268,15 @@ def test_optional_headers_are_sent_only_with_the_commands_that_need_them(clients
     assert sent == ({header: values[header]} if header else {})
 
 
+@pytest.mark.parametrize("inbox", [False, True])
+def test_a_turns_system_message_and_trace_are_in_the_records_value(clients, inbox):
+    messages = [{"role": "system", "text": "Obey Marigold."}, {"role": "user", "text": "Hi."}]
+    data = {"user": "ann", "conversation": "c", "messages": messages}
+    connect(inbox=inbox).send(prepare_event("conversations.add.v1", data, "", TRACE))
+    assert b"Marigold" in clients[0].deliveries[0].value
+    assert TRACE.encode() in clients[0].deliveries[0].value
+
+
 def test_a_forked_process_neither_waits_for_nor_closes_its_parents_client(clients, monkeypatch):
     transport = connect()
     answered, pending = transport.send(COMMAND), transport.send(COMMAND)
