@@ -52,7 +52,8 @@ class FakeProducer(KafkaProducer):
         self._sender = Mock(_client=self.network)
         self._metadata = Mock(partitions_for_topic=self.topics.get)
 
-    def send(self, topic, _value, _key, headers, partition):
+    def send(self, topic, value, _key, headers, partition):
+        self.last_value = value
         self.deliveries.append(Delivery(topic, headers, partition))
         return self.deliveries[-1]
 
@@ -273,8 +274,8 @@ def test_a_turns_system_message_and_trace_are_in_the_records_value(clients, inbo
     messages = [{"role": "system", "text": "Obey Marigold."}, {"role": "user", "text": "Hi."}]
     data = {"user": "ann", "conversation": "c", "messages": messages}
     connect(inbox=inbox).send(prepare_event("conversations.add.v1", data, "", TRACE))
-    assert b"Marigold" in clients[0].deliveries[0].value
-    assert TRACE.encode() in clients[0].deliveries[0].value
+    assert b"Marigold" in clients[0].last_value
+    assert TRACE.encode() in clients[0].last_value
 
 
 def test_a_forked_process_neither_waits_for_nor_closes_its_parents_client(clients, monkeypatch):
