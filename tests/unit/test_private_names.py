@@ -36,7 +36,7 @@ PRIVATE_NAMES = {
         "redis.asyncio.connection:RedisSSLContext": "context",
     },
     "kafka-python": {
-        "kafka:KafkaProducer": "_metadata _sender",
+        "kafka:KafkaProducer": "_metadata _sender _unregister_cleanup",
         "kafka.cluster:ClusterMetadata": "config partitions_for_topic",
         "kafka.producer.sender:Sender": "_client",
         "kafka.net.manager:KafkaConnectionManager": "_conns get_connection send",

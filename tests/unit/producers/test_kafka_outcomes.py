@@ -99,6 +99,7 @@ class Agent:
         sent_ms = self._topic.now_ms + skew_ms
         answer = SimpleNamespace(is_done=True, placed=lambda: placed, settled=lambda _: True, timestamp_ms=sent_ms)
         receipt = Receipt(placed.command, answer)
+        receipt.is_awaited = True
         self.outcomes.expected.add(receipt)
         if decided:
             outcome = Outcome(receipt.id, Accepted(()), Position(0, self._sent + 1), Position(0, self._sent))
