@@ -85,6 +85,14 @@ async def describe_topics(admin: AIOKafkaAdminClient, names: Sequence[str]) -> d
     return {topic["topic"]: _parse_topic(topic, entries_by_topic.get(topic["topic"], ())) for topic in described}
 
 
+async def fetch_defaults(admin: AIOKafkaAdminClient) -> dict[str, str]:
+    """Return a broker's settings, which are the defaults of new topics. They are empty if we may not read them."""
+    broker, *_ = (await admin.describe_cluster())["brokers"]
+    responses = await admin.describe_configs([ConfigResource(ConfigResourceType.BROKER, str(broker["node_id"]))])
+    entries = (entry for response in responses for resource in response.resources for entry in resource[4])
+    return {name: value for name, value, *_ in entries if value is not None}
+
+
 async def wait_for_topics(admin: AIOKafkaAdminClient, names: Sequence[str], seconds: float) -> dict[str, ExistingTopic]:
     """Wait up to `seconds` for all of these topics to appear, and return the ones that exist.
 
