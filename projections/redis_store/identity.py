@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from redis.asyncio.connection import AbstractConnection
 from redis.exceptions import ResponseError
@@ -14,6 +15,8 @@ _CLUSTER_MODES = frozenset({b"redis_mode:cluster", b"server_mode:cluster"})
 """The INFO line of a cluster node, in Redis and in Valkey."""
 _CLIENT = re.compile(rb"^id=\d+ addr=\S+", re.MULTILINE)
 """The start of a line of CLIENT LIST, such as "id=7 addr=10.0.0.4:41440"."""
+_NUMBER = re.compile(rb"^(\w+):(\d+)", re.MULTILINE)
+"""An INFO line with a number, such as "uptime_in_seconds:12"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,15 +50,34 @@ class Identity:
         return b"role:slave" in self.replication
 
 
-class IdentityReader:
-    """Identifies the servers that one client's connections reach.
+class _KvrocksRun(NamedTuple):
+    """What a Kvrocks server reveals about its current run, since it has no run id.
 
-    Kvrocks has no run id, and two containers can have the same process id and start time. We therefore recognise a
-    Kvrocks server by its clients: it is the same server if any connection that it listed last time is still open.
+    `clients` is empty if CLIENT LIST is not allowed.
     """
 
+    clients: frozenset[bytes]
+    start_seconds: int
+    command_count: int
+
+    def continues(self, earlier: _KvrocksRun) -> bool:
+        """Return whether this is the same run as an earlier reading.
+
+        Two containers can share both their process id and their start time, so the best evidence is a connection that
+        the server still has, from any process. Without that list, it must have started at the same time, and must not
+        have counted fewer commands.
+        """
+        if self.clients or earlier.clients:
+            return not self.clients.isdisjoint(earlier.clients)
+        # The uptime is in whole seconds, so the start time of one run varies by a second.
+        return abs(self.start_seconds - earlier.start_seconds) <= 1 and self.command_count >= earlier.command_count
+
+
+class IdentityReader:
+    """Identifies the servers that one client's connections reach."""
+
     def __init__(self) -> None:
-        self._kvrocks_clients: set[bytes] = set()
+        self._kvrocks_run: _KvrocksRun | None = None
         self._kvrocks_runs = 0
 
     async def read(self, connection: AbstractConnection) -> Identity:
@@ -64,12 +86,24 @@ class IdentityReader:
         if not identity.is_kvrocks:
             return identity
 
-        await connection.send_command("CLIENT", "LIST")
-        clients = set(_CLIENT.findall(await _read_text(connection)))
-        if clients.isdisjoint(self._kvrocks_clients):
-            self._kvrocks_runs += 1
-        self._kvrocks_clients = clients
+        before = self._kvrocks_run
+        run = await _read_kvrocks_run(connection)
+        if latest := self._kvrocks_run:
+            # Replies to connections that open together arrive in any order, so only a count from before this request
+            # is sure to be lower.
+            least_count = min(latest.command_count, before.command_count if before else 0)
+            self._kvrocks_runs += not run.continues(latest._replace(command_count=least_count))
+        self._kvrocks_run = run
         return replace(identity, process=(*identity.process, b"run_id:%d" % self._kvrocks_runs))
+
+
+async def _read_kvrocks_run(connection: AbstractConnection) -> _KvrocksRun:
+    commands = [("CLIENT", "LIST"), ("INFO", "server"), ("INFO", "stats")]
+    await connection.send_packed_command(connection.pack_commands(commands))
+    clients, *sections = [await _read_text(connection) for _ in commands]
+    numbers = {name: int(value) for section in sections for name, value in _NUMBER.findall(section)}
+    start_seconds = numbers.get(b"server_time_usec", 0) // 1_000_000 - numbers.get(b"uptime_in_seconds", 0)
+    return _KvrocksRun(frozenset(_CLIENT.findall(clients)), start_seconds, numbers.get(b"total_commands_processed", 0))
 
 
 async def read_replication(connection: AbstractConnection) -> tuple[bytes, ...]:

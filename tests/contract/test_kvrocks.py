@@ -16,6 +16,7 @@ from mnemolog.projections.redis_store import store as store_module
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.dump import RedisDump
 from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.identity import _KvrocksRun
 from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.files import find_files
@@ -234,10 +235,11 @@ def test_guarantee_7_erasure_stays_pending_after_a_change_to_unsafe_settings(sta
         views.run(views.store.read_checkpoint(0))
 
 
-def test_guarantee_5_restart_from_an_older_backup_is_detected(start, monkeypatch):
+@pytest.mark.parametrize("settings", [(), ("--rename-command", 'CLIENT ""')], ids=["default", "without CLIENT"])
+def test_guarantee_5_restart_from_an_older_backup_is_detected(start, monkeypatch, settings):
     """Kvrocks has no run id, so the rollback must be detected even if the reader never saw the lost write."""
     monkeypatch.setattr(store_module, "_CATCH_UP_TIMEOUT_SECONDS", 0.01)
-    views, asked = start(), []
+    views, asked = start(*settings), []
     data = views.server.folder / "data"
 
     async def find_end(partition):
@@ -263,6 +265,18 @@ def test_guarantee_5_restart_from_an_older_backup_is_detected(start, monkeypatch
     with pytest.raises(Unavailable, match="offset 2 is needed"):
         views.run(reader.rows(0, ["a"]))
     views.run(reader.close())
+
+
+@pytest.mark.parametrize(
+    ("start_seconds", "command_count", "is_same"),
+    [(100, 50, True), (101, 51, True), (99, 51, True), (102, 51, False), (98, 51, False), (100, 49, False)],
+)
+def test_without_a_list_of_clients_another_start_time_or_a_lower_count_means_another_server(
+    start_seconds, command_count, is_same
+):
+    earlier = _KvrocksRun(frozenset(), 100, 50)
+    assert _KvrocksRun(frozenset(), start_seconds, command_count).continues(earlier) == is_same
+    assert not _KvrocksRun(frozenset([b"id=1"]), start_seconds, command_count).continues(earlier)
 
 
 def test_discarding_or_replacing_views_deletes_all_their_keys(start):
