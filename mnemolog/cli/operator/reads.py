@@ -22,6 +22,7 @@ from mnemolog.folder.sharing.guest import Guest
 from mnemolog.folder.sharing.protocol import RECORD_READS, Call, HolderGone
 from mnemolog.process.clock import now
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.tenants import find_tenants
 from mnemolog.server.data_folder import SequencingLock, require_folder
 from mnemolog.server.tenants import list_tenants
 from mnemolog.service.context import OPERATOR
@@ -33,8 +34,7 @@ _HOLDER_TIMEOUT_SECONDS = 5.0
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
     """Record how many items an operator saw in each tenant.
 
-    If `counts` is None, everything was copied. We then record a read for every tenant in the folder, or on Kafka for
-    every tenant with credentials.
+    If `counts` is None, everything was copied. We then record a read for every tenant.
     """
     if settings.usage == "off":
         return
@@ -98,11 +98,14 @@ async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -
 
 async def _list_tenants(settings: Settings) -> Iterable[str]:
     async with open_store(settings) as store:
-        queries = StoreQueries(store, deployment(settings).partitions)
+        partitions = deployment(settings).partitions
+        queries = StoreQueries(store, partitions)
         rows = [*await queries.all_clients(), *await queries.all_tokens()]
-    # A folder's tenants may have no credentials, so list them from the log too.
-    folder_tenants = () if settings.runtime == "kafka" else list_tenants(require_folder(settings))
-    return {*folder_tenants, *(row["tenant"] for row in rows)}
+        if settings.runtime == "kafka":
+            with_data: Iterable[str] = (await find_tenants(store, partitions)).with_data
+        else:
+            with_data = list_tenants(require_folder(settings))
+    return {*with_data, *(row["tenant"] for row in rows)}
 
 
 def _make_key(read_time: int, tenant: str, scope: UsageScope) -> str:
