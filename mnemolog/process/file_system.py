@@ -58,6 +58,15 @@ def detect_host_share_type(path: Path, mounts: Path = _MOUNTS) -> str:
     return kind if kind in _HOST_SHARES else ""
 
 
+def detect_fuse_type(path: Path, mounts: Path = _MOUNTS) -> str:
+    """Return the file system type if a path is on FUSE, and otherwise "".
+
+    The type often hides what is behind it: Azure's blobfuse2 and Mountpoint for Amazon S3 both appear as `fuse`.
+    """
+    kind = _detect_type(path, mounts)
+    return kind if kind.startswith("fuse") else ""
+
+
 def _detect_type(path: Path, mounts: Path) -> str:
     device = path.stat().st_dev
     if not hasattr(os, "major"):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Protocol
 
 from mnemolog.domain.ports.checkpoints import read_last_record
@@ -18,6 +19,8 @@ from mnemolog.process.clock import LONG
 from mnemolog.settings.nightly import LastRunFile
 
 _log = logging.getLogger(__name__)
+LAST_SWEEP, FIRST_SEEN = "last-sweep", "clock-leap"
+"""The files in the data folder with the times of the last nightly sweep, and of the first look after a leap."""
 ReadLogTime = Callable[[], Awaitable[int | None]]
 
 
@@ -54,6 +57,12 @@ class LeapGuard:
                 *map(to_text, (last_swept, now, first_seen + DAY)),
             )
         return False
+
+
+async def is_trusted(data: Path, now: int, read_time: ReadLogTime) -> bool:
+    """Return whether a sweep outside the retention loop may run at `now`. Raises OSError or Unavailable."""
+    last_swept = LastRunFile(data / LAST_SWEEP).read() or await read_time() or now
+    return LeapGuard(LastRunFile(data / FIRST_SEEN)).trusts(now, last_swept)
 
 
 async def read_log_time(open_log: Callable[[], _OwnLog], partitions: int) -> int | None:

@@ -21,5 +21,5 @@ class SetClock:
 
 
 if __name__ == "__main__":
-    clock._clock = SetClock(Path(sys.argv[1]))  # type: ignore[assignment]
+    clock.SteadyClock.now = SetClock(Path(sys.argv[1])).now
     sys.exit(main(sys.argv[2:]))

@@ -9,7 +9,6 @@ import time
 from contextlib import ExitStack, nullcontext, redirect_stderr, redirect_stdout
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from types import SimpleNamespace
 from unittest import mock
 
 import httpx
@@ -70,7 +69,7 @@ class FolderStore(Store):
         self._days_ahead = 0
 
         self.enter_context(mock.patch.dict("os.environ", MNEMOLOG_MODEL=model))
-        self.enter_context(mock.patch.object(clock, "_clock", SimpleNamespace(now=self._read_clock)))
+        self.enter_context(mock.patch.object(clock.SteadyClock, "now", self._read_clock))
         self._open()
         self.callback(self._close)
 

@@ -1,7 +1,6 @@
 """On a folder, `retention sweep` also runs timers, and its dry run predicts the result."""
 
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
 import pytest
 
@@ -10,6 +9,7 @@ from mnemolog.domain.aggregates.session_commands import DeleteSession, SessionTa
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
 from tests.support import sample_commands
+from tests.support.clocks import set_clock
 from tests.support.command_line import bring, cut_short, facts, made
 from tests.support.files import read_files
 
@@ -22,7 +22,7 @@ def sweep_on(run, monkeypatch):
     now = clock.SteadyClock().now
 
     def sweep(day, *options):
-        monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: now() + day * DAY))
+        set_clock(monkeypatch, lambda: now() + day * DAY)
         command = ("retention", "sweep", *options)
         lines = run(*command, "--dry-run").out.splitlines()
         counted, swept = made(run(*command, "--dry-run", "--json")), made(run(*command, "--json"))

@@ -5,7 +5,6 @@ import itertools
 import json
 import threading
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
 import pytest
 
@@ -18,6 +17,7 @@ from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
 from mnemolog.workers.log.sqlite.log import SqliteLog
+from tests.support.clocks import set_clock
 
 pytestmark = pytest.mark.unit
 
@@ -98,7 +98,7 @@ def test_a_replay_shows_a_memory_as_retired_after_its_expiry(tmp_path, monkeypat
         assert memory.replay(user="ida", as_of="2999-01-01").memories == [entry]
 
         now = clock.SteadyClock().now
-        monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: now() + 5 * DAY))
+        set_clock(monkeypatch, lambda: now() + 5 * DAY)
         before, after = (memory.replay(user="ida", as_of=today + timedelta(days=days)) for days in (1, 3))
     assert (before.memories, after.memories, [entry.retired for entry in after.retired]) == ([entry], [], ["expired"])
 

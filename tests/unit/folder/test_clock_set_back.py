@@ -15,9 +15,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.folder.log_loop import LogLoop
-from mnemolog.server import data_folder as folders
+from mnemolog.process.clock import SteadyClock
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support import sample_commands
+from tests.support.clocks import set_clock
 from tests.support.logs import read_facts
 from tests.support.simulation import invariants
 
@@ -30,8 +31,8 @@ def test_guarantee_4_setting_the_clock_back_an_hour_loses_no_data_and_keeps_the_
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Numbers and timestamps keep increasing, and event tokens and retries still work."""
-    real, back = folders.now, [0]
-    monkeypatch.setattr(folders, "now", lambda: real() - back[0])
+    real, back = SteadyClock().now, [0]
+    set_clock(monkeypatch, lambda: real() - back[0])
 
     async def story() -> None:
         space = await sent(data, sample_commands.create_space())

@@ -8,11 +8,10 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.times import DAY
 from mnemolog.folder.log_loop import LogLoop
-from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
 from tests.support import sample_commands
+from tests.support.clocks import pass_days
 from tests.support.command_line import bring
 from tests.support.waiting import until
 
@@ -25,7 +24,7 @@ def test_old_commands_expire_in_small_batches_until_only_the_newest_is_left(
     """Users' writes can run between the batches."""
     monkeypatch.setattr("mnemolog.folder.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
     with monkeypatch.context() as back:
-        back.setattr("mnemolog.server.data_folder.now", lambda: now() - 2 * DAY)
+        pass_days(back, -2)
         for n in range(5):
             bring(data, sample_commands.add_memory(f"text {n}"))
     core = LogLoop(FolderFiles(data), Rules(), command_days=1)

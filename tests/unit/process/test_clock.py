@@ -15,9 +15,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.process import clock
 from mnemolog.process.clock import SteadyClock, check_clock_against_log
-from mnemolog.server import data_folder as folders
 from mnemolog.server.data_folder import FolderFiles, check_clock
 from tests.support import sample_commands
+from tests.support.clocks import set_clock
 
 pytestmark = pytest.mark.unit
 NOON = 1_797_595_200 * SECOND
@@ -62,7 +62,7 @@ def test_timestamps_return_to_the_clock_after_a_jump_into_the_future(
 ) -> None:
     """New entries use the system clock again. After a step back of only an hour, timestamps keep increasing."""
     at = [NOON]
-    monkeypatch.setattr(folders, "now", lambda: at[0])
+    set_clock(monkeypatch, lambda: at[0])
 
     async def times() -> list[int]:
         log = FolderFiles(data).log()
@@ -85,7 +85,7 @@ def test_a_clock_in_1970_is_rejected_and_one_behind_the_log_is_reported(
     data: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     at = [NOON]
-    monkeypatch.setattr(folders, "now", lambda: at[0])
+    set_clock(monkeypatch, lambda: at[0])
     folder = FolderFiles(data)
     check_clock(folder)
     log = folder.log()

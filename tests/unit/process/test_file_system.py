@@ -7,13 +7,17 @@ import os
 from pathlib import Path
 
 import pytest
+from starlette.testclient import TestClient
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.process.file_system import detect_host_share_type, detect_network_type
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.process.file_system import detect_fuse_type, detect_host_share_type, detect_network_type
 from mnemolog.server import data_folder
+from mnemolog.server.command_signing import Signatory
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
 
@@ -79,3 +83,45 @@ def test_a_folder_shared_by_a_virtual_machines_host_gets_a_warning_with_the_reme
     asyncio.run(FolderFiles(tmp_path).log().close())
     assert f"its host ({kind})" in caplog.text
     assert "named volume" in caplog.text
+
+
+@pytest.mark.parametrize(("kind", "warns"), [("fuse", True), ("fuse.mountpoint-s3", True), ("ext4", False)])
+def test_a_folder_on_any_other_fuse_type_gets_a_warning(tmp_path, kind, warns, monkeypatch, caplog):
+    device = tmp_path.stat().st_dev
+    mounts = tmp_path / "mountinfo"
+    mounts.write_text(f"36 35 {os.major(device)}:{os.minor(device)} / /data rw - {kind} blobfuse2 rw\n")
+    monkeypatch.setattr(data_folder, "detect_fuse_type", lambda path: detect_fuse_type(path, mounts))
+    asyncio.run(FolderFiles(tmp_path).log().close())
+    assert (f"FUSE file system ({kind})" in caplog.text) == warns
+
+
+@pytest.fixture
+def disks(tmp_path, monkeypatch):
+    """Return a local and a network disk, each with a data folder named `data`."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    local, remote = tmp_path / "local", tmp_path / "remote"
+    for disk in (local, remote):
+        with Memory(disk / "data") as memory:
+            memory.add("Likes tea.", user="ann")
+    monkeypatch.setattr(data_folder, "detect_network_type", lambda path: "nfs4" if remote in path.parents else "")
+    return local, remote
+
+
+def test_a_server_and_a_restore_refuse_a_network_disk_but_a_backup_goes_there_quietly(disks, capsys, caplog):
+    local, remote = disks
+    assert main(["backup", str(remote / "backup"), "--data", str(local / "data")]) == 0
+    assert "network" not in capsys.readouterr().err + caplog.text
+
+    restore = ["restore", str(remote / "backup"), "--force", "--data", str(remote / "restored")]
+    for command in (restore, ["serve", "--port", "0", "--data", str(remote / "data")]):
+        assert main(command) == 1
+        assert f"{command[-1]} is on a network file system" in capsys.readouterr().err
+    assert sorted(path.name for path in remote.iterdir()) == ["backup", "data"]
+
+
+def test_a_folder_on_a_network_disk_is_reported_as_not_ready(disks):
+    path = disks[1] / "data"
+    settings = Settings(data=path, model="hashing", no_auth=True)
+    with EmbeddedApplication(settings, FolderFiles(path), Signatory(settings)) as parts:
+        answer = TestClient(parts.app, base_url="http://localhost").get("/health/ready")
+    assert (answer.status_code, "network file system" in answer.text) == (503, True)

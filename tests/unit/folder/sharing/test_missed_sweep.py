@@ -14,7 +14,7 @@ from mnemolog.folder.sharing import missed_sweep
 from mnemolog.hooks import caller
 from mnemolog.process import clock
 from mnemolog.server.retention.catch_up import CatchUp
-from tests.support.clocks import pass_days
+from tests.support.clocks import pass_days, set_clock
 from tests.support.files import read_files
 from tests.support.served_folder import serve_folder
 from tests.support.simulated_agents import OWNER, ClaudeCode
@@ -46,7 +46,7 @@ def original(tmp_path_factory):
 def data(original, tmp_path, monkeypatch):
     """Return a closed folder in which all data is past its retention period."""
     now = clock.SteadyClock().now
-    monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: now() + 40 * DAY))
+    set_clock(monkeypatch, lambda: now() + 40 * DAY)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_LINGER", "0")
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))

@@ -4,7 +4,6 @@ import asyncio
 import json
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import pytest
 
@@ -21,6 +20,7 @@ from mnemolog.service.corrections import undo_events, undo_leftovers
 from mnemolog.service.corrections.undo_events import EventUndo
 from mnemolog.service.events import event_pages
 from tests.support.audit.follower import EventCopy
+from tests.support.clocks import set_clock
 from tests.support.files import find_files
 from tests.support.over_http import expect, open_app, open_session
 
@@ -318,9 +318,9 @@ def test_guarantee_7_a_withdrawn_event_lasts_as_long_as_the_policy_says(tmp_path
         memory.undo(writer="judge").apply()
         memory.set_retention(message_days=10, event_days={"scored": 100})
 
-    read_clock = clock._clock.now
+    read_clock = clock.SteadyClock().now
     for days, marks in ((50, [True] * 3), (101, [])):
-        monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda days=days: read_clock() + days * DAY))
+        set_clock(monkeypatch, lambda days=days: read_clock() + days * DAY)
         operate(tmp_path, "retention", "sweep")
         with Memory(tmp_path) as memory:
             assert list_marks(memory) == marks

@@ -4,7 +4,6 @@ import json
 import re
 import uuid
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +14,7 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
 from mnemolog.service import paging
 from mnemolog.service.events import event_pages
+from tests.support.clocks import set_clock
 from tests.support.files import read_files
 
 pytestmark = pytest.mark.unit
@@ -337,8 +337,8 @@ def test_guarantee_7_events_expire_like_messages_even_after_an_import(tmp_path, 
             assert not memory.import_person(memory.export(user="Idalia"), user=user).problems
         assert memory.preview_retention(message_days=30).events == 0
 
-    read_clock = clock._clock.now
-    monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: read_clock() + 200 * DAY))
+    read_clock = clock.SteadyClock().now
+    set_clock(monkeypatch, lambda: read_clock() + 200 * DAY)
     with Memory(tmp_path) as memory:
         operate("retention", "sweep")
         assert read("Idalia") == read("active") == original
