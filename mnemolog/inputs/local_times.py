@@ -39,7 +39,10 @@ def add_offset(text: str, zone: tzinfo | None, *, is_end: bool) -> str:
 
 def _to_utc(moment: datetime, zone: tzinfo | None) -> datetime:
     try:
-        return moment.replace(tzinfo=zone).astimezone(UTC)
+        # In Python 3.11, `astimezone` moves a local time that daylight saving skips backwards. In Santiago, where
+        # midnight is skipped, a day would then begin on the evening before.
+        seconds = moment.replace(tzinfo=zone, microsecond=0).timestamp()
+        return datetime.fromtimestamp(seconds, UTC).replace(microsecond=moment.microsecond)
     except (OverflowError, ValueError, OSError):  # At the limits of the calendar, or before 1970 on Windows.
         return moment.replace(tzinfo=UTC)
 
@@ -61,7 +64,8 @@ def convert_time(moment: datetime, zone: tzinfo | None) -> datetime:
     """Convert a datetime to `zone`. A naive datetime is local time, except at the limits of the calendar."""
     with suppress(OverflowError, ValueError, OSError):
         # A subclass may convert differently: a naive `pandas.Timestamp` raises TypeError.
-        return datetime.combine(moment.date(), moment.timetz()).astimezone(zone)
+        plain = datetime.combine(moment.date(), moment.timetz())
+        return (plain if plain.tzinfo else _to_utc(plain, None)).astimezone(zone)
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 

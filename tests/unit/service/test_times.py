@@ -298,3 +298,14 @@ def test_a_naive_pandas_timestamp_is_local_time(memory):
     assert event.created == datetime(2026, 1, 4, 11, tzinfo=UTC)
     assert memory.replay(user="pia", as_of=noon).events == []
     assert "2026-01-04" in memory.context("ferry", user="ida", now=noon).text
+
+
+@pytest.mark.parametrize("start", [date(2025, 9, 7), datetime(2025, 9, 7)])  # noqa: DTZ001 -- local midnight
+def test_a_day_whose_midnight_is_skipped_does_not_include_the_evening_before(memory, start):
+    os.environ["TZ"] = "America/Santiago"
+    time.tzset()
+    user = f"santiago-{type(start).__name__}"
+    session = memory.session("run", user=user)
+    session.add("saturday", created="2025-09-06T23:30:00-04:00")
+    session.add("sunday", created="2025-09-07T01:00:00-03:00")
+    assert [event.type for event in memory.events(user=user, where={"created": {"$gte": start}})] == ["sunday"]
