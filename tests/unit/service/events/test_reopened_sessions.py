@@ -79,3 +79,24 @@ def test_a_command_without_a_session_id_keeps_its_released_format():
         "target": {"user": "ida", "expected": None},
         "parts": ({"session": "a", "agent": "assistant", "type": "paid", "body": {}},),
     }
+
+
+@pytest.mark.parametrize("expected", [None, 1])
+def test_guarantee_1_a_session_from_an_older_export_does_not_reuse_sequence_ids(tmp_path, expected):
+    with Memory(tmp_path, model="hashing") as memory:
+        cart, other = memory.session("cart", user="ida"), memory.session("other", user="ida")
+        for session in (cart, other):
+            session.add("first")
+        export = memory.export(user="ida")
+        last_read = cart.add_many([{"type": "second"}, {"type": "third"}])[-1].sequence
+        for session in (cart, other):
+            session.delete()
+        memory.import_person(export)
+
+        with pytest.raises(Conflict):  # This writer has seen events that the session no longer has.
+            cart.add("stale", expected=last_read + 1)
+        added = cart.add_many([{"type": "new"}, {"type": "newer"}], expected=expected)
+        assert [event.sequence for event in added] == [3, 4]
+        assert cart.events(after=last_read) == added
+        assert (cart.add("next", expected=5).sequence, other.add("second").sequence) == (5, 1)
+    assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
