@@ -14,6 +14,8 @@ from mnemolog.api import ROUTES
 from mnemolog.client.requests import ClientRequest, HttpAnswer
 from mnemolog.domain.values.errors import FolderInUse, NotAllowed, Unavailable, explain_last_attempt
 
+_REFUSALS = frozenset({HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.INSUFFICIENT_STORAGE})
+
 
 class NotSent(Unavailable):
     """No connection could be made, so this attempt has not reached the server."""
@@ -42,8 +44,8 @@ class Attempts:
         error.args = (message,)
 
     def record_answer(self, answer: HttpAnswer) -> None:
-        """Record an attempt that was answered. Only mnemolog's own 503 is a refusal; a proxy's may follow a reset."""
-        is_refusal = answer.status == HTTPStatus.SERVICE_UNAVAILABLE and answer.body.startswith(b"{")
+        """Record an attempt that was answered. Only mnemolog's own refusals count; a proxy's 503 may follow a reset."""
+        is_refusal = answer.status in _REFUSALS and answer.body.startswith(b"{")
         if answer.is_retry or (answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR and not is_refusal):
             self._may_be_stored = True
 

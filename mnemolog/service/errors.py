@@ -11,7 +11,7 @@ from typing import NotRequired
 from pydantic import ValidationError
 from typing_extensions import TypedDict  # pydantic requires this version before Python 3.12
 
-from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.errors import MnemologError, NetworkDisk, WriteRefused
 from mnemolog.domain.values.outcomes import Reason, Rejected
 
 _MAX_FIELDS = 20
@@ -25,6 +25,7 @@ class Failure(StrEnum):
     FORBIDDEN = "forbidden"
     LATE = "late"  # The call has timed out, but its write may still take effect.
     AWAY = "away"  # Something that the call needs is unavailable.
+    NETWORK_DISK = "network-disk"  # The data folder takes no writes, so clients must not retry.
     BROKEN = "broken"  # an internal error
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
@@ -51,6 +52,7 @@ STATUS: Mapping[Reason | Failure, int] = {
     Failure.FORBIDDEN: 403,
     Failure.LATE: 504,
     Failure.AWAY: 503,
+    Failure.NETWORK_DISK: 507,
     Failure.BROKEN: 500,
     Failure.MEDIA_TYPE: 415,
     Failure.TOO_MANY: 429,
@@ -153,3 +155,9 @@ def _shorten_steps(loc: Sequence[str | int]) -> list[str | int]:
 def _describe_field(field: FieldError) -> str:
     path = ".".join(str(step) for step in field["loc"][1:])
     return f"{path}: {field['msg']}" if path else field["msg"]
+
+
+def refused_write(detail: str, error: WriteRefused) -> ServiceError:
+    """Return the error for a write that the log has refused. Its status tells clients whether to retry."""
+    reason = Failure.NETWORK_DISK if isinstance(error, NetworkDisk) else Failure.AWAY
+    return ServiceError(reason, detail, retry_after=error.retry_after)

@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 from starlette.testclient import TestClient
 
-from mnemolog import Memory
+from mnemolog import Memory, SessionEvent
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.folder.log_loop import LogLoop
 from mnemolog.process.file_system import detect_fuse_type, detect_host_share_type, detect_network_type
+from mnemolog.producers import PublishError
 from mnemolog.server import data_folder
 from mnemolog.server.command_signing import Signatory
 from mnemolog.server.data_folder import FolderFiles
@@ -125,3 +127,27 @@ def test_a_folder_on_a_network_disk_is_reported_as_not_ready(disks):
     with EmbeddedApplication(settings, FolderFiles(path), Signatory(settings)) as parts:
         answer = TestClient(parts.app, base_url="http://localhost").get("/health/ready")
     assert (answer.status_code, "network file system" in answer.text) == (503, True)
+
+
+def publish(memory):
+    with memory.publisher() as publisher:
+        publisher.publish(SessionEvent(user="ann", session="run", type="step"))
+
+
+@pytest.mark.parametrize(
+    "write", [lambda memory: memory.add("Rows.", user="ann"), lambda memory: memory.forget(user="ann"), publish]
+)
+def test_a_write_to_a_network_disk_is_refused_without_a_retry(disks, write, monkeypatch):
+    require_running, attempts = LogLoop._require_running, []
+
+    def count_attempt(loop):
+        attempts.append(loop)
+        require_running(loop)
+
+    monkeypatch.setattr(LogLoop, "_require_running", count_attempt)
+    with Memory(disks[1] / "data", patience=5) as memory:
+        with pytest.raises((Unavailable, PublishError), match="network file system") as refusal:
+            write(memory)
+        assert len(memory.list(user="ann")) == 1
+    assert len(attempts) == 1
+    assert "may have been stored" not in str(refusal.value)
