@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 import json
 import os
+import signal
 import socket
 import tempfile
 import time
@@ -43,6 +44,7 @@ class _Server:
             for request in map(json.loads, requests):
                 if not (child := os.fork()):
                     os.setpgid(0, 0)
+                    signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
                     self._send(pid=os.getpid())
                     self._take_reached()
                     self._probe.active = request["mutant"]

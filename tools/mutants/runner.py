@@ -16,6 +16,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 from functools import cache
@@ -113,16 +114,13 @@ class Runner:
             with suppress(ProcessLookupError):
                 os.kill(child, signal.SIGINT)
             with suppress(TimeoutError):
-                self._wait_for_end(_CLEANUP_SECONDS)
-                has_ended = True
+                deadline = time.monotonic() + _CLEANUP_SECONDS
+                while not has_ended and (seconds := deadline - time.monotonic()) > 0:
+                    has_ended = "ended" in self._receive(seconds)
         with suppress(ProcessLookupError):
             os.killpg(child, signal.SIGKILL)
-        if not has_ended:
-            self._wait_for_end(None)
-
-    def _wait_for_end(self, seconds: float | None) -> None:
-        while "ended" not in self._receive(seconds):
-            pass
+        while not has_ended:
+            has_ended = "ended" in self._receive(None)
 
     def _receive(self, seconds: float | None) -> Any:
         """Return the next report. A file object would not do, because it cannot be read again after a timeout."""

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -125,6 +126,31 @@ def test_survivors_are_printed_until_a_test_catches_them(root, jobs):
 
     (root / "tests/test_bound.py").write_text("from mnemolog.shop import *\ndef test(): assert price(10, True) == 1")
     assert mutate(root, "--again", "--tests", "tests/test_bound.py").stdout.endswith("caught 1 of 6 mutants.\n")
+
+
+def test_a_trial_ends_at_its_first_failure_even_in_a_background_job(root):
+    """A shell starts its background jobs with SIGINT ignored."""
+    marker = root / "build/continued"
+    marker.parent.mkdir()
+    (root / "mnemolog/shop.py").write_text("def greet(is_late):\n    return is_late or 'day'\n")
+    (root / "tests/test_shop.py").write_text(f"""
+import time, pathlib
+from mnemolog.shop import greet
+
+def test_shop_greet():
+    assert greet(True) is True
+
+def test_later():
+    if greet(True) is not True:
+        time.sleep(10)
+        pathlib.Path({str(marker)!r}).touch()
+""")
+    previous = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        assert mutate(root).stdout == "The tests caught 1 of 1 mutants.\n"
+    finally:
+        signal.signal(signal.SIGINT, previous)
+    assert not marker.exists()
 
 
 def test_a_range_finds_its_mutants_in_code_that_has_changed_since(root):
