@@ -6,7 +6,8 @@
    `SIG_DFL`, and get it back by setting `SIG_DFL`, as uvicorn does just before it raises the signal again.
 
 Only the main thread can set a signal handler, but any thread may create a publisher. So `install` runs when `mnemolog`
-is imported, and this module must import quickly.
+is imported, and this module must import quickly. The handler lies dormant until the first command is published, because
+Python runs a handler only between calls into C, and other programs must still die at once.
 """
 
 from __future__ import annotations
@@ -32,6 +33,13 @@ _LOCK_OWNERS = frozenset({"mnemolog", "kafka", "httpx2", "httpcore2", "logging",
 # The functions of `signal` call this module's, so wrapping these also covers an earlier `from signal import signal`.
 _signal: Any = sys.modules["_signal"]
 _set_handler, _get_handler, _exit_at_once = _signal.signal, _signal.getsignal, os._exit
+try:
+    from ctypes import PYFUNCTYPE, c_int, c_void_p, pythonapi
+
+    # This sets the operating system's action from any thread, and leaves Python's table of handlers as it is.
+    _set_action: Any = PYFUNCTYPE(c_void_p, c_int, c_void_p)(("PyOS_setsig", pythonapi))
+except (ImportError, AttributeError):  # Python was built without libffi, so the handler is never dormant.
+    _set_action = None
 
 
 class Work(Protocol):
@@ -56,6 +64,9 @@ class _Process:
 
     def __init__(self) -> None:
         self.work: Work | None = None
+        self.dormant_action: int | None = None  # the address of Python's C handler, while SIGTERM bypasses it
+        self.wakeup: int | None = None  # the descriptor that we have given to `signal.set_wakeup_fd`
+        self.has_set_handler = False  # whether the program has taken SIGTERM over since then
         self.exit_began: float | None = None
         self.terminated_at: float | None = None
         self.is_ending = False  # whether the last `finish` has begun
@@ -97,7 +108,7 @@ def install() -> None:
     _signal.signal, _signal.getsignal = _replace_default, _hide_handler
     if _get_handler(signal.SIGTERM) == signal.SIG_DFL:
         with suppress(ValueError):  # This is not the main thread.
-            _set_handler(signal.SIGTERM, _on_sigterm)
+            _replace_default(signal.SIGTERM, _signal.SIG_DFL)
 
 
 def register(work: Work) -> None:
@@ -108,6 +119,7 @@ def register(work: Work) -> None:
     if _process.work is None:
         _process.work = work
         atexit.register(_ExitHandler())
+        _wake_handler()
     if _process.terminated_at is not None and threading.current_thread() is threading.main_thread():
         _die()
     if _process.is_ending:
@@ -152,8 +164,55 @@ def _finish_and_exit(status: int) -> NoReturn:
 
 def _replace_default(number: int, handler: Any, /) -> Any:
     is_default = number == signal.SIGTERM and handler == signal.SIG_DFL
+    _process.has_set_handler |= number == signal.SIGTERM and not is_default
     previous = _set_handler(number, _on_sigterm if is_default else handler)
+    if is_default:
+        _rest_handler()
     return _signal.SIG_DFL if previous is _on_sigterm else previous
+
+
+def _rest_handler() -> None:
+    if _set_action and _process.work is None and _get_handler(signal.SIGTERM) is _on_sigterm:
+        _process.dormant_action = _set_action(signal.SIGTERM, None) or _process.dormant_action
+        if _process.work is not None:  # Another thread has published meanwhile.
+            _wake_handler()
+
+
+def _wake_handler() -> None:
+    if _process.dormant_action is None or _get_handler(signal.SIGTERM) is not _on_sigterm:
+        return
+    if previous := _set_action(signal.SIGTERM, _process.dormant_action):  # A C library has its own handler.
+        _set_action(signal.SIGTERM, previous)
+    if (module := sys.modules.get("multiprocessing")) and module.parent_process():
+        _watch_wakeups()
+
+
+def _watch_wakeups() -> None:
+    """Repeat a SIGTERM that arrives just before the main thread blocks, since Python would never run the handler.
+
+    A pool terminates its workers just as they begin to wait for the next task, and then waits for them without a limit.
+    """
+    if threading.current_thread() is not threading.main_thread() or _has_greenlets():
+        return
+    reading, writing = os.pipe()
+    os.set_blocking(writing, False)
+    if (previous := signal.set_wakeup_fd(writing, warn_on_full_buffer=False)) != -1:  # An event loop needs its own.
+        signal.set_wakeup_fd(previous)
+        os.close(reading)
+        os.close(writing)
+        return
+
+    def watch(main_thread: int) -> None:
+        with suppress(OSError):  # The program has closed all descriptors.
+            while numbers := os.read(reading, 64):
+                time.sleep(_REPEAT_SECONDS)
+                if signal.SIGTERM in numbers and not _process.has_set_handler and not _process.is_dying:
+                    signal.pthread_kill(main_thread, signal.SIGTERM)
+
+    _process.wakeup = writing
+    _process.has_set_handler = False
+    with suppress(RuntimeError):  # The interpreter is shutting down.
+        _thread.start_new_thread(watch, (_thread.get_ident(),))
 
 
 def _hide_handler(number: int, /) -> Any:
@@ -173,7 +232,7 @@ def _on_sigterm(_number: int, frame: FrameType | None) -> None:
 
     if _process.work is None or _process.work.is_idle:
         _die()
-    elif not isinstance(_thread.start_new_thread, BuiltinFunctionType):
+    elif _has_greenlets():
         _thread.start_new_thread(_die, ())  # Under gevent, a handler must not wait, but this greenlet may.
     elif not _may_hold_lock(frame) or time.monotonic() > terminated_at + _DEFER_SECONDS:
         _die()
@@ -182,6 +241,10 @@ def _on_sigterm(_number: int, frame: FrameType | None) -> None:
             _thread.start_new_thread(_repeat_sigterm, (_thread.get_ident(),))
         except RuntimeError:  # The interpreter is shutting down.
             _die()
+
+
+def _has_greenlets() -> bool:
+    return not isinstance(_thread.start_new_thread, BuiltinFunctionType)
 
 
 def _may_hold_lock(frame: FrameType | None) -> bool:
@@ -224,6 +287,10 @@ def _unblock_sigterm() -> None:
 
 
 def _start_child() -> None:
-    global _process  # noqa: PLW0603 -- the parent's exit handler must see that it is not this process's
-    _process = _Process()
+    global _process  # The parent's exit handler must see that it is not this process's.
+    parent, _process = _process, _Process()
+    _process.dormant_action = parent.dormant_action
+    if parent.wakeup is not None and (wakeup := signal.set_wakeup_fd(-1)) != parent.wakeup:
+        signal.set_wakeup_fd(wakeup)
+    _rest_handler()
     _unblock_sigterm()

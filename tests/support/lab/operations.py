@@ -33,7 +33,8 @@ class Operations:
         self._run = secrets.token_hex(3)
         self._numbers = itertools.count()
         self._publishers = {
-            route: Publisher(KAFKA, tenant=TENANT, actor="agent/lab", inbox=route == "inbox") for route in ROUTES
+            route: Publisher(KAFKA, tenant=TENANT, actor="agent/lab", inbox=route == "inbox", confirm=False)
+            for route in ROUTES
         }
         self._cursor = self._fetch("/audit/changes?limit=1")["latest"]
         self._followed_lists = defaultdict(list)

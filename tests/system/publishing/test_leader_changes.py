@@ -81,6 +81,7 @@ class TwoBrokers(ExitStack):
         }
 
     def open_publisher(self, **options):
+        options["confirm"] = False  # These tests count requests and connections, and nothing decides commands.
         return Publisher(
             self.victim.servers, tenant="acme", actor="agent/shop", topic_prefix=self.prefix, inbox=False, **options
         )

@@ -289,6 +289,7 @@ def test_guarantee_3_a_gateway_returns_separate_outcomes_for_two_commands_with_t
 @pytest.mark.parametrize("inbox", [False, True])
 def test_guarantee_3_a_publisher_gives_a_key_the_same_command_id_each_time(cluster, inbox):
     options = {"tenant": "acme", "actor": "agent/planner", "topic_prefix": cluster.prefix, "inbox": inbox}
+    options["confirm"] = False  # No sequencer runs.
     with Publisher(cluster.servers, **options) as publisher:
         ids = [
             publisher.publish(MemoryEvent(agent="bot", user="ann", text="tea"), key=key).id for key in ("a", "a", "b")
@@ -338,6 +339,7 @@ def test_guarantee_7_topic_settings_purge_erased_data_in_time_and_keep_unread_co
 @pytest.mark.parametrize("inbox", [False, True])
 def test_guarantee_9_a_publisher_waits_for_all_replicas_and_retries_idempotently(cluster, inbox):
     options = {"tenant": "acme", "actor": "agent/planner", "topic_prefix": cluster.prefix, "inbox": inbox}
+    options["confirm"] = False  # No sequencer runs.
     with (
         patch.object(KafkaProducer, "send", autospec=True, side_effect=KafkaProducer.send) as send,
         Publisher(cluster.servers, **options) as publisher,
