@@ -58,7 +58,7 @@ class History:
         for fact in facts:
             time, identifier, sequence = to_text(fact.time), own_id(fact.stream), int(own_id(fact.subject))
             ids = {"user": user, "session_id": identifier, "sequence": sequence}
-            writing = {"writer": "client/sb", "stored": time, "withdrawn": False}
+            writing = {"writer": "client/sb", "stored": time, "withdrawn": False, "metadata": {}}
             self.events.append({**event, **ids, **writing, "created": created or time, "updated": time})
             self.stored[identifier, sequence] = time
         if identifier not in self.sessions:
