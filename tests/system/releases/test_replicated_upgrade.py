@@ -7,9 +7,8 @@ import sqlite3
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 
-import httpx2
 import pytest
 
 from deploy.stack.kafka import CannotStart, start_cluster
@@ -56,16 +55,17 @@ def publish_events(cluster, published, stop):
 
 
 def follow_feed(catch_up, url, file, stop):
-    """Run the release's own example. Only the connections of a stopping gateway may fail."""
-    with closing(sqlite3.connect(file)) as copy, httpx2.Client(base_url=url, timeout=60, trust_env=False) as http:
-        http.event_hooks["response"].append(lambda response: response.raise_for_status())  # also `start-again`
+    """Run the release's own example, which must never have to start again."""
+    catch_up.__globals__["START_AGAIN"] = "SELECT the_feed_must_not_start_again"
+    with closing(sqlite3.connect(file)) as copy, Memory(url) as memory:
         while not stop.wait(0.02):
-            with suppress(httpx2.TransportError):
-                catch_up(http, copy)
+            catch_up(memory, copy)
 
 
 def read_copy(file):
     with closing(sqlite3.connect(file)) as copy:
+        if not copy.execute("SELECT 1 FROM sqlite_master WHERE name = 'events'").fetchone():
+            return [[], []]
         queries = ("SELECT text FROM memories", "SELECT type FROM events")
         return [sorted(value for (value,) in copy.execute(query)) for query in queries]
 
