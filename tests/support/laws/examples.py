@@ -92,7 +92,7 @@ EXAMPLES = {
     # What is published beside the data
     "an event keeps its metadata": "a=recorded with metadata; b=update event@a; c=move; d=rebuild; e=delete event@a",
     "instructions go with their turn": "a=published with instructions; b=learn; c=retry@a; d=move; e=erase word@a",
-    "attributes reach no model": "a=written with attributes; b=reword@a; c=move; d=undo and reverse@a",
+    "attributes reach no model": "a=written with attributes; b=undo and reverse@a; c=move; d=reword@a",
     # Reused names
     "a session's numbers continue": "a=recorded in batch; b=reuse session name@a; c=retry@a",
     "so do those of a moved session": "a=recorded; b=move; c=back up; d=reuse session name@a; e=restore backup",

@@ -68,7 +68,7 @@ def test_guarantee_3_a_retry_through_either_gateway_is_stored_once_and_whole_aft
 
 
 def test_signed_commands_and_the_inbox_carry_extras_to_every_partition(kafka, redis, tmp_path):
-    cluster = kafka.topics(3)
+    cluster = kafka.topics(4)
     with Stack(cluster, redis.url, tmp_path, write_wait=60, **SIGNED) as stack:
         stack.start("worker", "all")
         key = tmp_path / "key.json"
