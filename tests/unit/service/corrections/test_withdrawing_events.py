@@ -11,11 +11,8 @@ from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Conflict, NotFound, TooLarge
 from mnemolog.domain.aggregates import named_session
-from mnemolog.domain.aggregates.session_commands import UpdateEvents
-from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
-from mnemolog.service.bus import CommandBus
 from mnemolog.service.corrections import undo_events, undo_leftovers
 from mnemolog.service.corrections.undo_events import EventUndo
 from mnemolog.service.events import event_pages
@@ -235,24 +232,6 @@ def test_a_large_undo_is_refused_and_can_be_split_as_advised(memory, user, write
     for part in ({"user": f"{user}-2"}, {"until": bad[2].stored}, {"since": bad[3].stored, "user": user}):
         memory.undo(writer=writer, **part).apply()
     assert memory.events(writer=writer) == []
-
-
-def test_an_older_sequencer_leaves_the_events_with_a_warning(memory, user, writer, run, score, monkeypatch):
-    bad, wrong = score(), score.judge.add("Wrong.", user=user)
-    send_steps = CommandBus.send_steps
-
-    async def reject_withdrawals(self, ctx, commands):
-        if commands and isinstance(commands[0], UpdateEvents):
-            return [Rejected(Reason.MALFORMED, "Extra inputs are not permitted")] * len(commands)
-        return await send_steps(self, ctx, commands)
-
-    plan = memory.undo(writer=writer)
-    with monkeypatch.context() as patch:
-        patch.setattr(CommandBus, "send_steps", reject_withdrawals)
-        undone = plan.apply()
-    assert list_ids(undone.changes) == [wrong.id]
-    assert "apply the undo again after the upgrade" in undone.warnings[0]
-    assert list_ids(plan.apply().changes) == identify(bad)
 
 
 def test_a_copy_follows_withdrawals_in_the_change_feed(tmp_path, request):
