@@ -69,6 +69,7 @@ class _Process:
         self.has_set_handler = False  # whether the program has taken SIGTERM over since then
         self.exit_began: float | None = None
         self.terminated_at: float | None = None
+        self.finishing: list[int] = []  # the threads that are in `_finish`
         self.is_ending = False  # whether the last `finish` has begun
         self.is_dying = False  # whether SIGTERM's `finish` has begun
 
@@ -88,9 +89,7 @@ class _ExitHandler:
 
     def __call__(self) -> None:
         if self._owner is _process and _process.work is not None:
-            if _process.terminated_at is not None:
-                _die()
-            _process.work.finish(_begin_exit())
+            _finish(_begin_exit())
 
     def __del__(self) -> None:
         if self._owner is _process:  # A `multiprocessing` child releases its parent's handlers when it starts.
@@ -120,10 +119,20 @@ def register(work: Work) -> None:
         _process.work = work
         atexit.register(_ExitHandler())
         _wake_handler()
-    if _process.terminated_at is not None and threading.current_thread() is threading.main_thread():
-        _die()
+    die_if_terminated()
     if _process.is_ending:
-        work.finish(0.0)
+        _finish(0.0)
+
+
+def die_if_terminated() -> None:
+    """Act on a SIGTERM that was put off. The caller must hold no lock."""
+    if is_terminated() and threading.current_thread() is threading.main_thread():
+        _die()
+
+
+def is_terminated() -> bool:
+    """Return whether SIGTERM has arrived, which ends the patience of a normal exit."""
+    return _process.terminated_at is not None
 
 
 def is_ending() -> bool:
@@ -144,17 +153,26 @@ def _begin_exit() -> float:
     return _process.exit_began + _EXIT_SECONDS
 
 
+def _finish(patient_until: float) -> None:
+    """Complete the work. SIGTERM waits for this, or it could strike after a loss is found but before it is logged."""
+    thread = _thread.get_ident()
+    _process.finishing.append(thread)
+    try:
+        if _process.work is not None:
+            _process.work.finish(patient_until)
+    finally:
+        _process.finishing.remove(thread)
+        die_if_terminated()
+
+
 def _finish_and_exit(status: int) -> NoReturn:
     """Send what publishers have buffered, and then exit without any other cleanup."""
     status = status.__index__()
     try:
-        if _process.terminated_at is not None and threading.current_thread() is threading.main_thread():
-            _die()
         _process.is_ending = True
-        if _process.work is not None:
-            # For a `multiprocessing` child that has returned from its target, this is the normal exit.
-            is_normal = (module := sys.modules.get("multiprocessing.util")) is not None and module.is_exiting()
-            _process.work.finish(_begin_exit() if is_normal else 0.0)
+        # For a `multiprocessing` child that has returned from its target, this is the normal exit.
+        is_normal = (module := sys.modules.get("multiprocessing.util")) is not None and module.is_exiting()
+        _finish(_begin_exit() if is_normal else 0.0)
     finally:
         _exit_at_once(status)
 
@@ -172,7 +190,8 @@ def _replace_default(number: int, handler: Any, /) -> Any:
 
 
 def _rest_handler() -> None:
-    if _set_action and _process.work is None and _get_handler(signal.SIGTERM) is _on_sigterm:
+    is_unneeded = _process.work is None
+    if _set_action and is_unneeded and _get_handler(signal.SIGTERM) is _on_sigterm:
         _process.dormant_action = _set_action(signal.SIGTERM, None) or _process.dormant_action
         if _process.work is not None:  # Another thread has published meanwhile.
             _wake_handler()
@@ -230,6 +249,8 @@ def _on_sigterm(_number: int, frame: FrameType | None) -> None:
     is_first = _process.terminated_at is None
     _process.terminated_at = terminated_at = _process.terminated_at or time.monotonic()
 
+    if _thread.get_ident() in _process.finishing:
+        return
     if _process.work is None or _process.work.is_idle:
         _die()
     elif _has_greenlets():
