@@ -79,7 +79,7 @@ with Memory(url) as memory, Publisher(servers, inbox=True, **names) as publisher
         if select.select([sys.stdin], [], [], 1)[0]:
             break
 """
-"""Turns over HTTP that delete a memory of their own context, and published turns. None is late."""
+"""A program that publishes turns, and runs turns over HTTP that delete one of their own sources. No reply is late."""
 
 
 def publish(cluster, user, **attributes):
@@ -118,7 +118,7 @@ def undo_published_question(cluster, url):
 
 
 def check_late_reply(cluster, url, undo):
-    """A reply to that question still joins its undo after the upgrade."""
+    """Check that a reply to the withdrawn question still becomes part of its undo after the upgrade."""
     publish_message(cluster, "after", "assistant", question="question")
     with Memory(url) as memory:
         chat = memory.conversation("chat", user="una")
