@@ -239,6 +239,7 @@ def test_a_client_disconnect_stops_the_read_and_closes_the_log(client, route, mo
         await respond(*arguments)
         closed_when_ended.append(len(closed_logs))
 
+    monkeypatch.setattr("mnemolog.folder.deployment._IDLE_LOGS", 0)  # Otherwise the log would be kept for reuse.
     monkeypatch.setattr(SqliteLog, "close", record_close)
     monkeypatch.setattr(LongResponse, "__call__", record_end)
     with stall(client, ROUTES[route]):
