@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from bench.events.traces import RESULT
-from bench.events.workload import ALL_OF_A_TYPE, COUNT, Workload, count_spans
+from bench.events.workload import ALL_OF_A_TYPE, COUNT, SHELL_REPLAY, Workload, count_spans
 
 ROOT = Path(__file__).resolve().parents[2]
 _MNEMOLOG = (sys.executable, "-m", "mnemolog.runtime.cli")
@@ -75,6 +75,7 @@ class Shell:
             FIRST_EVENTS: ["events", "--limit", "50", "--json"],
             name: ["events", "--where", json.dumps(scan.where), "--json"],
             ALL_OF_A_TYPE: ["events", "--type", RESULT, "--json"],
+            SHELL_REPLAY: ["audit", "replay", "--user", workload.replayed_users[0], "--json"],
             VERIFY: ["audit", "verify"],
         }
         if checkout == ROOT:
@@ -89,7 +90,7 @@ class Shell:
         lines = [] if task == VERIFY else list(map(json.loads, output.splitlines()))
         if task == COUNT:
             return spent * 1e3, Counter({line["type"]: line["count"] for line in lines})
-        return spent * 1e3, count_spans(line["body"] for line in lines)
+        return spent * 1e3, count_spans(line["body"] for line in lines if line.get("kind", "event") == "event")
 
 
 def make_environment(checkout: Path, settings: Mapping[str, object] | None = None) -> dict[str, str]:

@@ -14,6 +14,7 @@ ALL_OF_A_TYPE, COUNT = "all of a type", "count by type"
 SESSIONS, PAGES = "100 sessions", "50 pages of 50"
 FEED_PAGES, CHANGES = "50 feed pages of 100", "10,000 events from `changes`"
 APPEND, APPEND_RUNS = "100 single appends", "20 runs, one batch each"
+SHELL_REPLAY = "`audit replay` of one user"
 STREAM, REPLAYS = "20 runs, published event by event", "replays of 20 users"
 WRITES = (APPEND, APPEND_RUNS, STREAM)
 FOLLOWED, PAGE_COUNT = 10_000, 50
@@ -74,6 +75,7 @@ class Workload:
             REPLAYS: count_spans(
                 event["body"] for run in runs if run.user in self.replayed_users for event in run.events
             ),
+            SHELL_REPLAY: sum(len(run.events) for run in runs if run.user == self.replayed_users[0]),
             PAGES: min(len(events), PAGE_COUNT * 50),
             CHANGES: min(len(events), FOLLOWED),
             **{task: sum(len(run.events) for run in calls) for task, calls in self.list_appends().items()},
