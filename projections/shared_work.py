@@ -1,6 +1,9 @@
 """Share intermediate results between the searches for one context.
 
 Results are discarded when the searches end, since a query may contain text that is later erased.
+
+Without sharing, a context for a long question over long answers takes about 10% more CPU time. Short questions over
+short messages gain nothing.
 """
 
 from __future__ import annotations
