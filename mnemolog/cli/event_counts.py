@@ -1,4 +1,4 @@
-"""`mnemolog events --count-by`: print how many events each group has."""
+"""`mnemolog events --count-by` and `--sum`: print how many events each group has, or the sum of a number in them."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 def print_counts(settings: Settings, options: argparse.Namespace, filters: Mapping[str, Any]) -> int:
     """Count the events that meet `filters`, and print a row for each group. Raises BadConfiguration or Invalid."""
     if options.limit != sys.maxsize or options.after is not None or options.order != "oldest" or options.follow:
-        message = "--count-by counts all stored matches, so it takes no --limit, --after, --order or --follow"
+        message = "--count-by and --sum cover all stored matches, so they take no --limit, --after, --order or --follow"
         raise BadConfiguration(message)
 
-    names = [name.strip() for name in options.count_by.split(",")]
-    tally = EventTally(names, {name: value for name, value in filters.items() if name != "order"})
+    names = [name.strip() for name in options.count_by.split(",")] if options.count_by is not None else []
+    tally = EventTally(names, {name: value for name, value in filters.items() if name != "order"}, options.sum)
     with open_existing(settings, options) as memory:
-        pages = [memory.send(tally.request(None))]
-        while pages[-1].next is not None:
-            pages.append(memory.send(tally.request(pages[-1].next)))
-    rows = [(*key, count) for key, count in tally.add_up(group for page in pages for group in page).items()]
+        while request := tally.next_request():
+            tally.add(memory.send(request))
+    totals = tally.list_totals() if options.sum is None else tally.finish_sums()
+    rows = [(*key, total) for key, total in totals.items()]
 
-    columns = [*names, "count"]
+    columns = [*names, "count" if options.sum is None else "sum"]
     cells = [["" if value is None else str(value) for value in row] for row in rows]
     if not rows:
         sys.stderr.write("mnemolog: no event was found\n")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -70,7 +70,8 @@ class Follower:
         if not isinstance(after, str):
             message = f'after: must be "start", "now" or the `cursor` of a change, not {type(after).__name__}'
             raise Invalid(message)
-        self._after = after
+        self.cursor = after
+        """The position after everything that the reader has received."""
         self._filters = {"what": _format_kinds(what), **filters}
         self._follows = follow
         self._has_connected = self._has_warned = False
@@ -79,14 +80,16 @@ class Follower:
 
     def make_request(self) -> ClientRequest[_ChangePage]:
         """Return the request for the next page."""
-        return make_request("audit.changes", _READ_PAGE, **self._filters, after=self._after, limit=PAGE, shape="copy")
+        return make_request("audit.changes", _READ_PAGE, **self._filters, after=self.cursor, limit=PAGE, shape="copy")
 
     def advance(self, page: _ChangePage) -> Iterator[Change]:
-        """Move past a page, and return its changes."""
-        self._after = page.cursor
+        """Yield a page's changes, and move the cursor past each, and at last past those that the filters skipped."""
         self._has_connected, self._has_warned = True, False
         self.pause = 0.0 if page.has_more else _POLL_SECONDS if self._follows else None
-        return page.changes
+        for change in page.changes:
+            self.cursor = change.cursor
+            yield change
+        self.cursor = page.cursor
 
     def outlasts(self, error: Unavailable) -> bool:
         """Return whether to keep waiting during an outage.
@@ -100,6 +103,57 @@ class Follower:
         self._has_warned = True
         self.pause = _RECONNECT_SECONDS
         return True
+
+
+class Changes(Iterator[Change]):
+    """The iterator that `Memory.changes` returns."""
+
+    def __init__(
+        self, follower: Follower, changes: Generator[Change, None, None], send: Callable[[ClientRequest[Any]], Any]
+    ) -> None:
+        self._follower = follower
+        self._changes = changes
+        self._send = send
+
+    @property
+    def cursor(self) -> str:
+        """The position after the changes that were yielded so far. Save it, and pass it as `after` in the next run.
+
+        It also moves past the changes that the filters have skipped, and is a real position even after `after="now"`.
+        """
+        if self._follower.cursor == "now":
+            self._follower.cursor = self._send(self._follower.make_request()).cursor
+        return self._follower.cursor
+
+    def __next__(self) -> Change:
+        return next(self._changes)
+
+    def close(self) -> None:
+        """End the iteration."""
+        self._changes.close()
+
+
+class AsyncChanges(AsyncIterator[Change]):
+    """The iterator that `AsyncMemory.changes` returns."""
+
+    def __init__(self, follower: Follower, changes: AsyncGenerator[Change, None], _send: object) -> None:
+        self._follower = follower
+        self._changes = changes
+
+    @property
+    def cursor(self) -> str:
+        """Works like `Changes.cursor`. After `after="now"`, it raises Invalid until the iteration has begun."""
+        if self._follower.cursor == "now":
+            message = 'cursor: the position of "now" is not known until you iterate over the changes'
+            raise Invalid(message)
+        return self._follower.cursor
+
+    def __anext__(self) -> Awaitable[Change]:
+        return anext(self._changes)
+
+    async def aclose(self) -> None:
+        """End the iteration."""
+        await self._changes.aclose()
 
 
 def _format_kinds(what: object) -> str | None:

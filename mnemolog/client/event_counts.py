@@ -2,48 +2,97 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+import logging
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from datetime import date, datetime
-from typing import Any, Literal
+from typing import Any
 
 from mnemolog.client import models
 from mnemolog.client.models import Json, Page
 from mnemolog.client.requests import ClientRequest, make_request
 from mnemolog.domain.values.errors import Invalid
+from mnemolog.domain.values.reports import MOST_GROUPS, TOO_MANY_GROUPS, add_numbers, is_path
+from mnemolog.inputs.local_times import convert_time
 
-EventGroup = Literal["type", "agent", "user", "writer", "day"]
+_log = logging.getLogger("mnemolog")
 _read_sums = models.page(dict)
+_QUARTER_HOURS = {"day": "quarter_hour", "created_day": "created_quarter_hour"}
+
+
+class Sums(Counter[Any]):
+    """The sum of each group, as `sum_events` returns it.
+
+    `not_numbers` counts the values that were left out because they are not numbers, such as the text "0.25".
+    """
+
+    not_numbers = 0
 
 
 class EventTally:
-    """One call of `count_events`. Raises Invalid if `by` is neither a name nor a list of names."""
+    """One call of `count_events` or `sum_events`. Raises Invalid if `by` is neither a name nor a list of names.
 
-    def __init__(self, by: str | Sequence[str] | None, filters: Mapping[str, Any]) -> None:
+    Send each `next_request`, and pass its result to `add`.
+    """
+
+    def __init__(self, by: str | Sequence[str] | None, filters: Mapping[str, Any], summed: str | None = None) -> None:
         names: Any = [by] if isinstance(by, str) else by or []
-        if not isinstance(names, Sequence) or not all(isinstance(name, str) and name.isidentifier() for name in names):
-            message = 'by: must be a name or a list of names, such as ["type", "day"]'
+        if not isinstance(names, Sequence) or not all(
+            isinstance(name, str) and name and "," not in name for name in names
+        ):
+            message = 'by: must be a name or a list of names, such as ["body.tool", "day"]'
             raise Invalid(message)
-        # Python doesn't know the local time zone's name, so we ask for quarter hours and add them up into local days.
-        day = "day" if filters.get("timezone") else "quarter_hour"
-        self._fields = [day if name == "day" else name for name in names]
+        # Python cannot tell the name of the local time zone, so local days are built from quarter hours.
+        self._fields: list[str] = [
+            name if filters.get("timezone") else _QUARTER_HOURS.get(name, name) for name in names
+        ]
         self._is_single = isinstance(by, str)
-        self._filters = filters
+        self._summed = summed
+        self._arguments = {**filters, "by": ",".join(self._fields) or None, "sum": summed}
+        self._parts = defaultdict[tuple[Any, ...], list[float]](list)
+        self._value_counts = Counter[str]()
+        self._after: str | None = None
+        self._is_finished = False
 
-    def request(self, after: str | None) -> ClientRequest[Page[Json]]:
-        """Return the request for the sums that follow a cursor."""
-        return make_request("events.count", _read_sums, **self._filters, by=",".join(self._fields) or None, after=after)
+    def next_request(self) -> ClientRequest[Page[Json]] | None:
+        """Return the request for the next partial sums, or None if all have been added."""
+        return (
+            None
+            if self._is_finished
+            else make_request("events.count", _read_sums, **self._arguments, after=self._after)
+        )
 
-    def add_up(self, sums: Iterable[Json]) -> Counter[Any]:
-        """Return the count of each group, sorted by group."""
-        counts = Counter[tuple[Any, ...]]()
-        for partial_sum in sums:
-            counts[tuple(_decode(field, partial_sum[field]) for field in self._fields)] += partial_sum["count"]
-        keys = sorted(counts, key=lambda key: [(value is None, value) for value in key])
-        return Counter({key[0] if self._is_single else key: counts[key] for key in keys})
+    def add(self, page: Page[Json]) -> None:
+        """Add the partial sums of one request. Raises Invalid if there are too many groups."""
+        for group in page:
+            key = tuple(_decode(field, group[field]) for field in self._fields)
+            self._parts[key].append(group["count" if self._summed is None else "sum"])
+            self._value_counts.update({name: group.get(name, 0) for name in ("numbers", "not_numbers")})
+        if len(self._parts) > MOST_GROUPS and any(map(is_path, self._fields)):
+            message = f"by: {TOO_MANY_GROUPS}"
+            raise Invalid(message)
+        self._after, self._is_finished = page.next, page.next is None
+
+    def list_totals(self) -> dict[Any, Any]:
+        """Return the total of each group, sorted by group. Raises Invalid if a sum overflows."""
+        keys = sorted(self._parts, key=lambda key: [(value is None, isinstance(value, str), value) for value in key])
+        try:
+            return {key[0] if self._is_single else key: add_numbers(self._parts[key]) for key in keys}
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+
+    def finish_sums(self) -> Sums:
+        """Return the sums, and log a warning if they leave out values or have no number at all, as after a typo."""
+        sums = Sums(self.list_totals())
+        sums.not_numbers = self._value_counts["not_numbers"]
+        if sums.not_numbers:
+            _log.warning("the sum of %s leaves out values that are not numbers: %d", self._summed, sums.not_numbers)
+        elif sums and not self._value_counts["numbers"]:
+            _log.warning("none of the matching events has a number at %s; check the path", self._summed)
+        return sums
 
 
 def _decode(field: str, value: Any) -> Any:
-    if field == "quarter_hour":
-        return datetime.fromisoformat(value).astimezone().date()
-    return date.fromisoformat(value) if field == "day" else value
+    if field in _QUARTER_HOURS.values():
+        return convert_time(datetime.fromisoformat(value), None).date()
+    return date.fromisoformat(value) if field in _QUARTER_HOURS else value

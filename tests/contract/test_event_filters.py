@@ -2,6 +2,8 @@
 
 import json
 import random
+from collections import Counter
+from itertools import product
 
 import pytest
 
@@ -137,3 +139,30 @@ async def test_random_filters_orders_and_page_sizes_agree_with_a_plain_filter(st
         listed = await read_all(services, "events.list_sessions", user=user, where={"events": {"$gt": 0}}, limit=limit)
         used = {event["session_id"] for event in history.events if user in {None, event["user"]}}
         assert [session["id"] for session in listed] == [one for one in history.sessions[::-1] if one in used]
+
+
+@story
+async def test_random_counts_and_sums_agree_with_a_plain_calculation(store, history, monkeypatch):
+    services, choose = await open_services(store, history.pipeline), history.rng.choice
+    groups = {
+        "session": lambda event: {event["session"]},
+        "created_day": lambda event: {event["created"][:10]},
+        "body.n": lambda event: {event["body"]["n"]},
+        "body.calls.name": lambda event: {call["name"] for call in event["body"]["calls"]} or {None},
+    }
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 11)
+    for _ in range(30):
+        filters, events = history.choose_query()
+        del filters["order"]
+        if "type" not in filters and choose([True, False]):
+            filters["type"] = history.rng.sample(TYPES, 2)
+            events = [event for event in events if event["type"] in filters["type"]]
+        by = history.rng.sample(list(groups), choose([1, 2]))
+
+        expected, reported = Counter(), Counter()
+        for event in events:
+            for key in product(*(groups[name](event) for name in by)):
+                expected.update({(key, "count"): 1, (key, "sum"): event["body"]["n"]})
+        for row in await read_all(services, "events.count", **filters, by=",".join(by), sum="body.n"):
+            reported.update({(tuple(row[name] for name in by), figure): row[figure] for figure in ("count", "sum")})
+        assert reported == expected, (filters, by)

@@ -30,7 +30,7 @@ async def read_all(services, operation, **arguments):
     items, after = [], None
     while True:
         page = json.loads(dump_result(await services.call(context, operation, {**arguments, "after": after})))
-        assert len(page["items"]) <= arguments["limit"]
+        assert "limit" not in arguments or len(page["items"]) <= arguments["limit"]
         items, after = items + page["items"], page["next"]
         if after is None:
             return items

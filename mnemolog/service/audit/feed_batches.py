@@ -126,8 +126,8 @@ class BatchReader:
         """Return the JSON of each fact's entries for one batch, and how many of the records that batch has covered."""
         batch = _cut_batch(records)
         typed = None
-        if (event_type := self._filter.event_type) is not None:
-            typed = await find_changes_of_type(self._log, self._store, partition, batch, event_type)
+        if event_types := self._filter.event_types:
+            typed = await find_changes_of_type(self._log, self._store, partition, batch, event_types)
 
         items, count = [], len(batch)
         if wanted := self._select_records(batch, typed):

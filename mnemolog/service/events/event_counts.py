@@ -1,55 +1,81 @@
-"""Count events by group, in the same bounded scan that lists them.
+"""Count events by group, and add up a number in them, in the same bounded scan that lists them.
 
-We store no counters, so counts always agree with lists, and there is nothing extra to update after an erasure.
+No counters are stored, so a report always agrees with a list, and an erasure leaves nothing behind in one.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, tzinfo
+from itertools import product
+from math import prod
 from typing import Any
 
 from pydantic import Field, field_validator, model_validator
 
+from mnemolog.domain.values.condition_parser import parse
+from mnemolog.domain.values.paths import Path, Scalar
+from mnemolog.domain.values.reports import MOST_GROUPS, TOO_MANY_GROUPS, add_numbers, is_path
 from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.inputs.local_times import convert_time
 from mnemolog.inputs.timezones import parse_timezone
 from mnemolog.projections.event_search import FoundEvent
 from mnemolog.projections.queries import StoreQueries
+from mnemolog.service.errors import invalid_argument
 from mnemolog.service.events.event_pages import visit_matches
 from mnemolog.service.events.event_queries import EventSelection, open_search
-from mnemolog.service.events.models import EventFilters, get_agent
+from mnemolog.service.events.models import EVENT_FIELDS, EventFilters, get_agent
 from mnemolog.service.models import ResultModel
 from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall_times import Timezone
 from mnemolog.service.timezone_argument import apply_timezone
 
 _QUARTER_HOUR = 900 * SECOND
-"""Days begin on a quarter hour in every time zone, so clients can add these counts up into local days."""
+"""Every time zone's days begin at a multiple of this."""
+_MOST_NAMES = 16
+_SUMMED_TWICE = (
+    "an event has several values for `by` and several numbers, so they would be added to each of its groups; select one"
+    " item of the list, as in body.items.0.price"
+)
+_Key = tuple[Scalar, ...]
 
 
-def _find_quarter_hour(found: FoundEvent) -> int:
-    return found[0]["stored"] // _QUARTER_HOUR * _QUARTER_HOUR
+def _find_stored_quarter(found: FoundEvent) -> int:
+    return found[0]["stored"] // _QUARTER_HOUR
 
 
-_GROUPS: dict[str, Callable[[FoundEvent], str | int | None]] = {
+def _find_created_quarter(found: FoundEvent) -> int:
+    return found[0].get("occurred", found[0]["created"]) // _QUARTER_HOUR
+
+
+_TIME_GROUPS = {
+    "day": _find_stored_quarter,
+    "quarter_hour": _find_stored_quarter,
+    "created_day": _find_created_quarter,
+    "created_quarter_hour": _find_created_quarter,
+}
+_GROUPS: dict[str, Callable[[FoundEvent], Scalar]] = {
     "type": lambda found: found[0]["type"],
     "agent": lambda found: get_agent(found[0]),
+    "session": lambda found: found[1],
     "user": lambda found: found[2],
     "writer": lambda found: found[0]["writer"],
-    "day": _find_quarter_hour,
-    "quarter_hour": _find_quarter_hour,
+    **_TIME_GROUPS,
 }
 
 
 class EventCountQuery(EventFilters):
-    """The events to count, and how to group them."""
+    """The events to count, how to group them, and what to add up."""
 
     by: str | None = Field(
         default=None,
-        description="the groups, separated by commas: `type`, `agent`, `user`, `writer`, and the `day` when an event"
-        " was stored. A client that has no name for its time zone can build its days from `quarter_hour`.",
+        description="the groups, separated by commas: `type`, `agent`, `user`, `session`, `writer`, the `day` when an"
+        " event was stored, its `created_day`, or a path such as `body.tool`. A client that has no name for its time"
+        " zone can build its days from `quarter_hour` and `created_quarter_hour`.",
     )
+    sum: str | None = Field(default=None, description="the path of a number to add up, such as `body.cost`")
     timezone: Timezone = Field(
         default=None,
         description="the IANA time zone of days (UTC if omitted), and of times without an offset",
@@ -64,42 +90,127 @@ class EventCountQuery(EventFilters):
     @classmethod
     def _check_groups(cls, by: str | None) -> str | None:
         names = by.split(",") if by else []
-        if unknown := [name for name in names if name not in _GROUPS]:
-            message = f"events can be counted by type, agent, user, writer and day, but not by {unknown[0][:64]!r}"
+        if len(set(names)) < len(names) or len(names) > _MOST_NAMES:
+            message = f"must name each group only once, and at most {_MOST_NAMES} groups"
             raise ValueError(message)
-        if len(set(names)) < len(names):
-            message = "names a group twice"
-            raise ValueError(message)
+        for name in names:
+            if name not in _GROUPS:
+                _check_path(name, "type, agent, user, session, writer, day, created_day or a path")
         return by
+
+    @field_validator("sum")
+    @classmethod
+    def _check_sum(cls, path: str | None) -> str | None:
+        if path is not None:
+            _check_path(path, "a path")
+        return path
+
+
+def _check_path(path: str, expected: str) -> None:
+    """Raise ValueError unless a path leads into the body or the metadata, and is written as in `where`."""
+    if not is_path(path):
+        message = f"must be {expected} that begins with `body.` or `metadata.`, not {path[:64]!r}"
+        raise ValueError(message)
+    parse({path: None}, EVENT_FIELDS)
 
 
 class EventCounts(ResultModel):
-    """Partial sums. Repeat the request with `next` as `after` until it is null, and add up the counts of each group."""
+    """Partial sums. Repeat the request with `next` as `after` until it is null, and add up each group's figures."""
 
-    items: list[dict[str, str | int | None]] = Field(description="each group's values of `by`, and its `count`")
+    items: list[dict[str, Scalar]] = Field(
+        description="each group's values of `by`, and its `count`. With `sum`, also the `sum`, how many `numbers` it"
+        " includes, and how many values were left out as `not_numbers`."
+    )
     next: str | None
 
 
-async def count_matches(queries: StoreQueries, selection: EventSelection, request: EventCountQuery) -> EventCounts:
-    """Count the matches that one request may scan."""
+@dataclass(slots=True)
+class _Group:
+    count: int = 0
+    numbers: list[float] = field(default_factory=list)
+    not_numbers: int = 0
+
+
+class _Report:
+    """The groups that one request has found so far."""
+
+    def __init__(self, names: Sequence[str], summed: str | None) -> None:
+        self._fields = [name for name in names if name in _GROUPS]
+        self._paths = {name: Path(name) for name in names if name not in _GROUPS}
+        self._getters = [_GROUPS[name] for name in self._fields]
+        self._summed = Path(summed) if summed else None
+        self._groups = defaultdict[_Key, _Group](_Group)
+        self.event_count = 0
+
+    def add(self, found: FoundEvent) -> None:
+        """Add an event to its group. If a path leads to a list, the event belongs to the group of each value."""
+        self.event_count += 1
+        key = tuple([get(found) for get in self._getters])
+        if not (self._paths or self._summed):
+            self._groups[key].count += 1
+            return
+
+        document = {"body": found[0]["body"], "metadata": found[0].get("metadata")}
+        values = [dict.fromkeys(path.find(document) or [None]) for path in self._paths.values()]
+        numbers, not_numbers = self._read_numbers(document)
+        group_count = prod(map(len, values))
+        if group_count > 1 and len(numbers) > 1:
+            raise invalid_argument(_SUMMED_TWICE, "sum")
+        if values and max(group_count, len(self._groups)) > MOST_GROUPS:
+            raise invalid_argument(TOO_MANY_GROUPS, "by")
+
+        for path_values in product(*values):
+            group = self._groups[key + path_values]
+            group.count += 1
+            group.numbers += numbers
+            group.not_numbers += not_numbers
+
+    def _read_numbers(self, document: dict[str, Any]) -> tuple[list[float], int]:
+        """Return the numbers at the summed path, and how many other values it leads to. Null counts as missing."""
+        values = self._summed and self._summed.find(document)
+        if not values:  # An empty list means that the path ends at an object or at an empty list.
+            return [], values is not None
+        numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
+        return numbers, len(values) - len(numbers) - values.count(None)
+
+    def list_groups(self, zone: tzinfo) -> list[dict[str, Scalar]]:
+        """Return a row for each group, after joining the quarter hours of each day. Raises ServiceError."""
+        joined = defaultdict[_Key, _Group](_Group)
+        names = [*self._fields, *self._paths]
+        for key, group in self._groups.items():
+            total = joined[tuple([_format_value(name, value, zone) for name, value in zip(names, key, strict=True)])]
+            total.count += group.count
+            total.numbers += group.numbers
+            total.not_numbers += group.not_numbers
+        return [dict(zip(names, key, strict=True)) | self._format_figures(group) for key, group in joined.items()]
+
+    def _format_figures(self, group: _Group) -> dict[str, Scalar]:
+        if self._summed is None:
+            return {"count": group.count}
+        try:
+            total = add_numbers(group.numbers)
+        except ValueError as error:
+            raise invalid_argument(str(error), "sum") from None
+        return {"count": group.count, "sum": total, "numbers": len(group.numbers), "not_numbers": group.not_numbers}
+
+
+async def count_matches(
+    queries: StoreQueries, selection: EventSelection, request: EventCountQuery
+) -> tuple[EventCounts, int]:
+    """Return the report on the matches that one request may scan, and their number. Raises ServiceError."""
     search = await open_search(queries, selection, 2 * MAX_LIMIT)
-    names = request.by.split(",") if request.by else []
-    getters = [_GROUPS[name] for name in names]
-    keys: list[tuple[str | int | None, ...]] = []
-    cursor = await visit_matches(search, lambda found: keys.append(tuple([get(found) for get in getters])))
-
+    report = _Report(request.by.split(",") if request.by else [], request.sum)
+    cursor = await visit_matches(search, report.add)
     zone = parse_timezone(request.timezone) if request.timezone else UTC
-    counts = Counter[tuple[str | None, ...]]()
-    for key, count in Counter(keys).items():
-        counts[_format_key(names, key, zone)] += count
-    items = [{**dict(zip(names, key, strict=True)), "count": count} for key, count in counts.items()]
-    return EventCounts(items=items, next=cursor)
+    return EventCounts(items=report.list_groups(zone), next=cursor), report.event_count
 
 
-def _format_key(names: Sequence[str], key: Sequence[str | int | None], zone: tzinfo) -> tuple[str | None, ...]:
-    def format_time(name: str, time: int) -> str:
-        return datetime.fromtimestamp(time // SECOND, zone).date().isoformat() if name == "day" else to_text(time)
-
-    return tuple(
-        format_time(name, value) if isinstance(value, int) else value for name, value in zip(names, key, strict=True)
+def _format_value(name: str, value: Scalar, zone: tzinfo) -> Scalar:
+    if name not in _TIME_GROUPS or not isinstance(value, int):
+        return value
+    time = value * _QUARTER_HOUR
+    return (
+        convert_time(datetime.fromisoformat(to_text(time)), zone).date().isoformat()
+        if name.endswith("day")
+        else to_text(time)
     )

@@ -65,7 +65,7 @@ async def open_search(
     search = EventSearch(
         ctx.tenant,
         filters.user,
-        filters.type,
+        filters.type or (),
         filters.agent,
         filters.period,
         newest_first=newest_first or from_end,

@@ -96,7 +96,7 @@ def test_mistakes_are_explained(shell, capsys):
     assert "body.ok" in shell("--where", '{"ok": false}', code=1).err
     assert "--session needs --user" in shell("--session", "run", code=1).err
     with pytest.raises(SystemExit):
-        shell("--type", "paid", "--type", "sent")
+        shell("--agent", "shop", "--agent", "bank")
     assert "$in" in capsys.readouterr().err
 
 
@@ -227,3 +227,20 @@ def test_counting_refuses_the_options_for_lists(shell, option):
 @pytest.mark.parametrize("groups", ["body", ""])
 def test_counting_refuses_an_unknown_group(shell, groups):
     assert "by: " in shell("--count-by", groups, code=1).err
+
+
+def test_the_type_can_be_repeated(shell):
+    types = ("--type", "call", "--type", "late")
+    events = [json.loads(line) for line in shell(*types, "--json").out.splitlines()]
+    assert {event["type"] for event in events} == {"call", "late"}
+    assert shell(*types, "--by", "type").out == "call\t12\nlate\t1\n"
+
+
+def test_a_sum_is_printed_for_each_group(tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path) as memory:
+        calls = [("pay", 2), ("ask", 0.5), ("pay", 3)]
+        memory.session("run", user="ida").add_many({"type": "call", "body": {"tool": a, "cost": b}} for a, b in calls)
+    for options, output in ((["--count-by", "body.tool"], "ask\t0.5\npay\t5\n"), (["--json"], '{"sum": 5.5}\n')):
+        assert main(["events", "--sum", "body.cost", *options, "--data", str(tmp_path)]) == 0
+        assert capsys.readouterr().out == output

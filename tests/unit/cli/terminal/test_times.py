@@ -8,8 +8,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from mnemolog.cli.terminal.moments import instant, parse_moment
+from mnemolog.cli.terminal.moments import instant
 from mnemolog.domain.values.times import from_datetime, from_text, to_text
+from mnemolog.inputs.moments import parse_moment
 from mnemolog.settings.settings import BadConfiguration
 
 pytestmark = pytest.mark.unit

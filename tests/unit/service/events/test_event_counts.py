@@ -10,16 +10,17 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from mnemolog import AsyncMemory, Memory
-from mnemolog.client import Invalid, NotAllowed
+from mnemolog.client import Invalid, NotAllowed, Page, event_counts
 from mnemolog.client.event_counts import EventTally
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.events import event_counts as served_counts
 from mnemolog.service.events import event_pages
 from mnemolog.service.ports import Ports
 
 pytestmark = pytest.mark.unit
 
 USERS, AGENTS, TYPES, WRITERS = ("ann", "bo", "cy"), ("shop", "bank"), ("paid", "sent", "a,b"), ("v1", "v2")
-GROUPS = ("type", "agent", "user", "writer", "day")
+GROUPS = ("type", "agent", "user", "writer", "session", "day")
 CONDITIONS = (None, None, {"body.n": 1}, {"body.n": {"$ne": 1}}, {"session": "a"})
 
 
@@ -114,13 +115,12 @@ def test_an_event_that_stays_is_counted_once_while_others_change_between_request
     passing = session.add_many([{"type": "passing"}, {"type": "lasting"}] * 12)[::2]
     random.Random(1).shuffle(passing)
     tally = EventTally("type", {"user": user})
-    pages = [memory.send(tally.request(None))]
-    while pages[-1].next:
+    while request := tally.next_request():
+        tally.add(memory.send(request))
         session.delete_event(passing.pop().sequence)
         session.add("new")
-        pages.append(memory.send(tally.request(pages[-1].next)))
-    assert len(pages) > 4
-    assert tally.add_up(group for page in pages for group in page)["lasting"] == 12
+    assert len(passing) < 8
+    assert tally.list_totals()["lasting"] == 12
 
 
 def test_keys_are_values_for_one_group_and_tuples_for_a_list(folder, memory, user, order):
@@ -136,7 +136,9 @@ def test_keys_are_values_for_one_group_and_tuples_for_a_list(folder, memory, use
     assert memory.count_events(by="type", user=user, type="lost") == {}
 
 
-@pytest.mark.parametrize("by", ["body", ["type", "type"], "type,day", [""], 3, {"type"}], ids=str)
+@pytest.mark.parametrize(
+    "by", ["body", "tool", "body.calls[0]", "body.", ["type", "type"], "type,day", [""], 3, {"type"}], ids=str
+)
 def test_an_unknown_group_is_refused(memory, by):
     with pytest.raises(Invalid, match=r"^by: "):
         memory.count_events(by=by)
@@ -159,7 +161,9 @@ def test_a_day_is_local_unless_a_time_zone_is_given(memory, user, order, set_zon
 def test_local_days_may_begin_within_an_hour(set_zone):
     set_zone("Asia/Kathmandu")
     sums = [{"quarter_hour": f"2026-03-01T18:{minute}:00.000000Z", "count": 1} for minute in ("00", "15", "30")]
-    assert EventTally("day", {}).add_up(sums) == {date(2026, 3, 1): 1, date(2026, 3, 2): 2}
+    tally = EventTally("day", {})
+    tally.add(Page(sums))
+    assert tally.list_totals() == {date(2026, 3, 1): 1, date(2026, 3, 2): 2}
 
 
 def test_a_request_returns_partial_sums_with_days_in_utc(call, monkeypatch):
@@ -205,3 +209,63 @@ def test_a_count_is_recorded_as_a_read(call, context, monkeypatch):
     call("events.count", user="ann", by="type")
     call("events.count", context(right="auditor"))
     assert reads == [("count", 2, "ann"), ("audit", 2, None)]
+
+
+def test_a_path_groups_by_each_of_its_values_and_by_none_without_one(memory, user, order):
+    bodies = [{"tool": "pay"}, {"tool": ["pay", "ask", "pay"]}, {"tool": 7}, {"tool": None}, {"tool": {"a": 1}}, {}]
+    order.add_many({"type": "call", "body": body} for body in bodies)
+    order.add("call", metadata={"release": "v2"}, created="2020-01-01T12:00Z")
+    assert list(memory.count_events(by="body.tool", user=user).items()) == [(7, 1), ("ask", 1), ("pay", 2), (None, 4)]
+    counts = memory.count_events(by=["metadata.release", "created_day"], user=user, timezone="Pacific/Kiritimati")
+    assert (counts["v2", date(2020, 1, 2)], counts.total()) == (1, 7)
+
+
+def test_integers_are_summed_exactly_across_requests(memory, user, order, monkeypatch):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 3)
+    order.add_many({"type": "paid", "body": {"cents": 2**53 - 1, "euros": 0.1}} for _ in range(10))
+    total = memory.sum_events("body.cents", user=user).total()
+    assert (total, type(total)) == (10 * (2**53 - 1), int)
+    assert memory.sum_events("body.euros", user=user).total() == pytest.approx(1, abs=1e-15)
+
+
+def test_a_sum_reports_the_values_that_are_not_numbers(memory, user, order, caplog):
+    costs = [2, [3, 4], None, "0.25", True, {"usd": 1}, [5, "x"]]
+    order.add_many([*({"type": "call", "body": {"cost": cost}} for cost in costs), {"type": "other"}])
+    sums = memory.sum_events("body.cost", by="type", user=user)
+    assert (sums, sums.not_numbers) == ({"call": 14, "other": 0}, 4)
+    assert caplog.messages == ["the sum of body.cost leaves out values that are not numbers: 4"]
+
+    assert memory.sum_events("body.cots", user=user).total() == 0
+    assert "has a number at body.cots" in caplog.messages[-1]
+    caplog.clear()
+    assert memory.sum_events("body.cost", user=user, type="lost") == {}
+    assert memory.sum_events("body.cost", user=user, where={"sequence": 0}) == {(): 2}
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize(
+    ("path", "by", "error"),
+    [
+        ("cost", (), "^sum: must be a path that begins with `body.`"),
+        ("", (), "^sum: must be a path"),
+        ("body.items.price", "body.items.sku", "^sum: .*select one item"),
+        ("body.huge", (), "too large"),
+    ],
+)
+def test_a_sum_that_would_be_wrong_is_refused(memory, user, order, path, by, error):
+    order.add("bought", {"items": [{"sku": "a", "price": 1}, {"sku": "b", "price": 2}], "huge": [1e308, 1e308]})
+    with pytest.raises(Invalid, match=error):
+        memory.sum_events(path, by=by, user=user)
+    assert memory.sum_events("body.items.0.price", by="body.items.0.sku", user=user) == {"a": 1}
+
+
+@pytest.mark.parametrize(("module", "most_scanned"), [(event_counts, 2), (served_counts, 100)])
+def test_too_many_groups_of_a_path_are_refused_with_advice(memory, user, module, most_scanned, monkeypatch):
+    monkeypatch.setattr(module, "MOST_GROUPS", 4)
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", most_scanned)
+    for number in range(8):
+        memory.session(f"run-{number}", user=user).add("call", {"id": number, "lane": number % 4})
+    with pytest.raises(Invalid, match=r"^by: .*choose a path with fewer different values"):
+        memory.count_events(by="body.id", user=user)
+    assert len(memory.count_events(by="body.lane", user=user)) == 4
+    assert len(memory.count_events(by="session", user=user)) == 8

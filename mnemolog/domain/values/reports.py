@@ -1,0 +1,30 @@
+"""The rules for reports on events. A server applies them to each part of a report, and a client to the whole."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+MOST_GROUPS = 10_000
+"""The most groups in a report by a path. A path to an id would otherwise give every event a group of its own."""
+TOO_MANY_GROUPS = (
+    f"gives more than {MOST_GROUPS:,} groups; choose a path with fewer different values, or select fewer events with"
+    " since, type or where"
+)
+
+
+def is_path(group: str) -> bool:
+    """Return whether a group's name is a path into an event's body or metadata."""
+    return group.startswith(("body.", "metadata."))
+
+
+def add_numbers(numbers: Sequence[float]) -> float:
+    """Return the sum, which is an exact integer if all the numbers are integers. Raises ValueError on overflow."""
+    total = sum(number for number in numbers if isinstance(number, int))
+    if not (floats := [number for number in numbers if not isinstance(number, int)]):
+        return total
+    try:
+        return math.fsum([total, *floats])
+    except OverflowError:
+        message = "the sum is too large for a floating-point number"
+        raise ValueError(message) from None
