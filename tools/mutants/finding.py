@@ -254,7 +254,11 @@ def _list_members(node: ast.AST, parent: ast.AST, *, is_constant: bool) -> Itera
     is_listed = (
         isinstance(node, ast.Set)
         or (is_constant and isinstance(parent, ast.Assign | ast.AnnAssign))
-        or (isinstance(parent, ast.Compare) and isinstance(parent.ops[0], ast.In | ast.NotIn))
+        or (
+            isinstance(parent, ast.Compare)
+            and isinstance(parent.ops[0], ast.In | ast.NotIn)
+            and node is not parent.left
+        )
         or (isinstance(parent, ast.For | ast.comprehension) and node is parent.iter)
         or (
             isinstance(parent, ast.Call)

@@ -128,3 +128,10 @@ def test_guarantee_10_the_events_of_one_command_belong_to_one_session():
     first, second = add_event("a"), add_event("b")
     with pytest.raises(ValidationError, match="same session"):
         AddEvent(target=first.target, parts=first.parts + second.parts)
+
+
+def test_only_the_erasure_of_a_whole_session_records_its_fingerprint():
+    story = given().when(commands.set_retention(message_days=0)).when(add_event(count=2))
+    fingerprint = story.facts[1].payload.fingerprint
+    assert not story.when(expire_event).only(SessionErased).fingerprint
+    assert story.when(erase("session", story.id("session"))).facts[-1].payload.fingerprint == fingerprint != ""
