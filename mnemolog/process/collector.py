@@ -16,7 +16,7 @@ _paused_by_us = threading.Event()
 def pause_collector() -> Iterator[None]:
     """Disable the garbage collector during imports, which create no garbage.
 
-    Scanning the new classes and functions would add about 5% to startup time. If the collector is already disabled, by
+    Scanning the new classes and functions would add about 6% to startup time. If the collector is already disabled, by
     the program or by another thread's import, it stays disabled.
     """
     if not gc.isenabled():
