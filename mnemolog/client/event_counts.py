@@ -43,9 +43,7 @@ class EventTally:
             message = 'by: must be a name or a list of names, such as ["body.tool", "day"]'
             raise Invalid(message)
         # Python cannot tell the name of the local time zone, so local days are built from quarter hours.
-        self._fields: list[str] = [
-            name if filters.get("timezone") else _QUARTER_HOURS.get(name, name) for name in names
-        ]
+        self._fields = [name if filters.get("timezone") else _QUARTER_HOURS.get(name, name) for name in map(str, names)]
         self._is_single = isinstance(by, str)
         self._summed = summed
         self._arguments = {**filters, "by": ",".join(self._fields) or None, "sum": summed}

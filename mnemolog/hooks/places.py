@@ -9,7 +9,7 @@ from pathlib import Path
 from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.settings.projects import name_project
 
-__all__ = ["locate_folder", "locate_memory", "name_project", "read_token"]
+__all__ = ["locate_folder", "locate_memory", "name_project", "read_token", "save_token"]
 
 
 def locate_memory(data: str | None, url: str | None) -> Path | str:
@@ -49,3 +49,24 @@ def read_token(file: str | None, memory: Path | str) -> str | None:
         message = f"{file} must contain only a token"
         raise MnemologError(message)
     return token
+
+
+def save_token(token: str, memory: Path | str) -> str:
+    """Write a server's token to a private file, and return its path. Raises MnemologError or OSError.
+
+    The hook's command must not contain the token, because people share and commit their agent's settings.
+    """
+    if isinstance(memory, Path):
+        message = "--token requires a server: specify one with --to"
+        raise MnemologError(message)
+    from hashlib import sha256
+
+    from platformdirs import user_config_path
+
+    from mnemolog.files import make_private_folder, write_atomically
+
+    # Each token gets its own file, because two projects may use different tokens for one server.
+    path = user_config_path("mnemolog", appauthor=False) / "tokens" / sha256(token.encode()).hexdigest()[:16]
+    make_private_folder(path.parent)
+    write_atomically(path, token.encode(), mode=0o600)
+    return str(path)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from mnemolog.audit.past.rows import PastRow
 from mnemolog.audit.past.state_at import identify_lost
-from mnemolog.audit.past.state_reading import StateReading
+from mnemolog.cli.audit.served_state import Reading
 from mnemolog.cli.terminal.growing_table import GrowingTable
 from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.domain.chat.bookkeeping import is_note
@@ -34,7 +34,7 @@ class _Line(NamedTuple):
     text: str = ""
 
 
-async def print_transcript(reading: StateReading, rows: Sequence[PastRow], as_of: int) -> None:
+async def print_transcript(reading: Reading, rows: Sequence[PastRow], as_of: int) -> None:
     """Print the memories, messages and events among the rows, and then the erased items. `as_of` is in µs."""
     session_names = {row.fields["id"]: row.fields["deduplication_key"] for row in rows if row.fields.get("named")}
     entries = sorted((row for row in rows if row.kind in {"memory", "message", "event"}), key=_get_sort_time)

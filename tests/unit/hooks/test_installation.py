@@ -122,6 +122,14 @@ def test_an_invalid_token_file_is_refused_without_quoting_it(sandbox, content, o
     assert not (sandbox.home / ".codex").exists()
 
 
+def test_a_token_is_saved_in_a_private_file_and_not_in_the_settings(sandbox):
+    done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--to", "http://127.0.0.1:8798", "--token", "wombat")
+    settings = (sandbox.home / ".codex/hooks.json").read_text()
+    assert (done.returncode, "wombat" in done.stdout + done.stderr + settings) == (0, False)
+    (saved,) = sandbox.home.rglob("tokens/*")
+    assert (saved.read_text(), saved.stat().st_mode & 0o777, saved.name in settings) == ("wombat", 0o600, True)
+
+
 @pytest.mark.parametrize("text", ['{"a": 1, // why\n}', '{"hooks": {"Stop": {}}}', '{"a": 1, "a": 2}'])
 def test_a_file_that_cannot_be_parsed_is_left_alone(sandbox, text):
     path = sandbox.home / "hooks.json"

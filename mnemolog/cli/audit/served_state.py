@@ -1,0 +1,81 @@
+"""Fetch a past state from a server, in a form that `mnemolog audit replay` prints like one from the log itself."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import AsyncIterator, Iterable, Sequence
+from typing import NamedTuple, Protocol
+
+from mnemolog.audit.past.rows import PastRow
+from mnemolog.cli.connection import open_memory
+from mnemolog.client.requests import make_request
+from mnemolog.domain.values.schema import Json
+from mnemolog.service.audit.models import StateQuery
+from mnemolog.settings.settings import Settings
+
+
+class Erased(Protocol):
+    """An item that has been erased since the moment of the replay."""
+
+    def to_json(self) -> Json:
+        """Return the entry as the API shows it."""
+        ...
+
+
+class State(Protocol):
+    """What existed at the moment of the replay."""
+
+    @property
+    def rows(self) -> Sequence[PastRow]:
+        """The rows that are still readable."""
+        ...
+
+    @property
+    def lost(self) -> Sequence[Erased]:
+        """The items that have been erased since."""
+        ...
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the log has ever had the requested stream."""
+        ...
+
+
+class Reading(Protocol):
+    """A state from the log or from a server."""
+
+    @property
+    def state(self) -> State:
+        """The state, whose rows may be incomplete until they are read."""
+        ...
+
+    def read(self, rows: Iterable[PastRow]) -> AsyncIterator[list[PastRow]]:
+        """Yield these rows with all of their fields, in batches."""
+        ...
+
+
+class _ServedErasure(NamedTuple):
+    entry: Json
+
+    def to_json(self) -> Json:
+        return self.entry
+
+
+class ServedState:
+    """The response of `GET /audit/state`, which is both a `Reading` and its `State`."""
+
+    def __init__(self, response: Json) -> None:
+        self.rows = list(map(PastRow.from_json, response["rows"]))
+        self.lost = list(map(_ServedErasure, response["erased"]))
+        self.is_known = not response.get("unknown")
+        self.state = self
+
+    async def read(self, rows: Iterable[PastRow]) -> AsyncIterator[list[PastRow]]:
+        """Yield the rows in one batch, since they are already complete."""
+        yield list(rows)
+
+
+def fetch_state(settings: Settings, options: argparse.Namespace, query: StateQuery) -> ServedState:
+    """Ask the selected server for a past state. Raises NotAllowed unless the token has the `auditor` right."""
+    with open_memory(settings, options) as memory:
+        return memory.send(make_request("audit.state", ServedState, **query.model_dump()))
