@@ -68,3 +68,11 @@ def test_guarantee_7_a_name_that_a_proxy_has_decoded_does_not_reach_the_hold_of_
     server.send("DELETE", "http://localhost/people/ops/hold?user=ops%2Fhold", auth=None)
     assert server.send("DELETE", "http://localhost/people/ops%2fhold?user=ops", auth=None).status_code == 400
     assert calls == [("people.erase", "ops/hold")]
+
+
+@pytest.mark.parametrize("operation", NAMED_ROUTES)
+def test_guarantee_7_a_header_that_differs_from_the_name_in_the_path_is_refused(server, operation):
+    route = NAMED_ROUTES[operation]
+    url = f"http://localhost{route.path.format(user='lea', name='lea', id='1')}"
+    response = server.send(route.method, url, headers={NAME_HEADER: "/lea"}, auth=None)
+    assert (response.status_code, "proxy" in response.text) == (400, True)

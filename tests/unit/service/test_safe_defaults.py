@@ -5,6 +5,8 @@ from functools import partial
 
 import pytest
 
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import ServiceError
 from mnemolog.settings.settings import without_passwords
 from tests.support.chat_model import serve_chat_model
 from tests.support.over_http import expect, open_app
@@ -118,3 +120,24 @@ def test_a_read_that_finds_nothing_does_not_record_the_users_name(connect):
 )
 def test_anything_in_a_url_that_may_be_secret_is_masked(url, shown):
     assert without_passwords(url) == shown
+
+
+def test_an_agents_token_erases_its_own_memory_by_a_plan(connect):
+    judge = connect(None, "program", agent="judge")
+    memory = expect(judge("POST", "/memories", SEAT | {"agent": "judge"}))["id"]
+    expect(judge("POST", "/forget", {"user": "ann", "ids": [memory]}))
+    assert list_texts(judge, "/memories?user=ann&agent=judge") == []
+
+
+def test_a_plan_to_erase_an_unknown_conversation_is_refused(connect):
+    answer = connect(None, "program")("POST", "/forget/preview", {"user": "ann", "conversation": "absent"})
+    assert (answer.status_code, "no conversation with this name" in answer.text) == (404, True)
+
+
+@pytest.mark.parametrize(
+    ("agent", "refusal"),
+    [(None, "data that agents share; use one without --agent"), ("clerk", "of 'clerk'; pass agent='judge'")],
+)
+def test_an_agents_token_is_told_what_to_do_instead(agent, refusal):
+    with pytest.raises(ServiceError, match=refusal):
+        Principal("acme", "token/1", agent="judge").require_agent(agent)
