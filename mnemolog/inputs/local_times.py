@@ -1,7 +1,7 @@
 """Give callers' dates and local times an offset, at the entry points that know their time zone.
 
-Behind the entry points, a date is in UTC and a time of day without an offset is refused. A `zone` of None means this
-machine's zone, so this module is not in the pure domain.
+The rest of the code reads a date as UTC, and refuses a time of day without an offset. A `zone` of None means this
+machine's time zone, which is why this module cannot be part of the pure domain.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ TIME_FIELDS = END_FIELDS | {"since", "answers_since", "before", "created", "crea
 
 
 def add_offset(text: str, zone: tzinfo | None, *, is_end: bool) -> str:
-    """Convert a date or time in `zone` to UTC. Any other text is returned unchanged, for validation to judge.
+    """Convert a date or time in `zone` to UTC. Other text is returned unchanged, and rejected later if it is invalid.
 
-    An end is the last instant of a date, or the later of two times that daylight saving makes ambiguous.
+    For the end of a period, a date means its last instant. If daylight saving makes the time ambiguous, the later one
+    is used.
     """
     with suppress(ValueError):
         moment = datetime.fromisoformat(check_local_time(text))
@@ -72,7 +73,7 @@ def convert_time(moment: datetime, zone: tzinfo | None) -> datetime:
 def format_time(value: object, *, is_end: bool = False) -> object:
     """Return a Python program's time as text with an offset. Dates and naive datetimes are local.
 
-    Text with a time of day is returned unchanged, because `now()` and `utcnow()` give text that looks the same.
+    Text with a time of day is returned unchanged, because we cannot tell whether it came from `now()` or `utcnow()`.
     """
     if isinstance(value, datetime):
         return convert_time(value, UTC).isoformat()
@@ -82,9 +83,10 @@ def format_time(value: object, *, is_end: bool = False) -> object:
 
 
 def _format_day(day: str, *, is_end: bool) -> str:
-    with suppress(ValueError):  # Validation explains a malformed date.
+    with suppress(ValueError):  # A malformed date gets a clear error during validation.
         instant = from_text(add_offset(check_local_time(day), None, is_end=is_end))
-        # If the local day is the UTC day, produce the same command as any other client would for this date.
+        # If the local day is the same as the UTC day, keep the plain date, so that other clients produce the same
+        # command.
         if is_end or instant != from_text(day):
             return to_text(instant)
     return day
