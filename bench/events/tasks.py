@@ -32,6 +32,7 @@ from bench.events.workload import (
     REPLAYS,
     SESSIONS,
     STREAM,
+    SUM,
     Workload,
     count_spans,
 )
@@ -86,6 +87,8 @@ def _open_mnemolog(exits: ExitStack, workload: Workload, place: str, token: str 
     }
     if hasattr(memory, "count_events"):  # An earlier release has neither call.
         tasks |= {COUNT: partial(memory.count_events, by="type"), CHANGES: follow}
+    if hasattr(memory, "sum_events"):
+        tasks[SUM] = partial(memory.sum_events, "body.usage.input_tokens", by="type")
     if place.startswith("http"):
         tasks[FEED_PAGES] = partial(_poll_feed, place, token)
     return tasks

@@ -11,6 +11,7 @@ from pathlib import Path
 from bench.events.traces import RESULT, Json, Run, choose_rare_word, list_scans, make_runs
 
 ALL_OF_A_TYPE, COUNT = "all of a type", "count by type"
+SUM = "sum of tokens by type"
 SESSIONS, PAGES = "100 sessions", "50 pages of 50"
 FEED_PAGES, CHANGES = "50 feed pages of 100", "10,000 events from `changes`"
 APPEND, APPEND_RUNS = "100 single appends", "20 runs, one batch each"
@@ -71,6 +72,7 @@ class Workload:
         return answers | {
             ALL_OF_A_TYPE: count_spans(event["body"] for event in events if event["type"] == RESULT),
             COUNT: Counter(event["type"] for event in events),
+            SUM: _sum_tokens(events),
             SESSIONS: count_spans(event["body"] for run in runs if run[:2] in self.sessions for event in run.events),
             REPLAYS: count_spans(
                 event["body"] for run in runs if run.user in self.replayed_users for event in run.events
@@ -80,6 +82,13 @@ class Workload:
             CHANGES: min(len(events), FOLLOWED),
             **{task: sum(len(run.events) for run in calls) for task, calls in self.list_appends().items()},
         }
+
+
+def _sum_tokens(events: Iterable[Json]) -> Counter[str]:
+    tokens = Counter[str]()
+    for event in events:
+        tokens[event["type"]] += event["body"]["usage"]["input_tokens"]
+    return tokens
 
 
 def count_spans(bodies: Iterable[Json]) -> Counter[str]:
