@@ -15,6 +15,8 @@ from typing import Any
 
 MOST_ELEMENTS = 100_000
 """The maximum number of elements to read from an iterable, which may be infinite."""
+HIDDEN_FROM_MODELS = "mnemolog.hidden"
+"""The key in a dataclass field's metadata that keeps the field out of a tool's result."""
 _CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
 """The conversion methods of SQLAlchemy, Polars, Arrow, pandas and NumPy objects."""
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
@@ -34,7 +36,8 @@ def unpack_value(value: Any) -> Any:
     if hasattr(type(value), "__dataclass_fields__"):
         import dataclasses  # Imported lazily to keep hook startup fast.
 
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        shown = (field for field in dataclasses.fields(value) if not field.metadata.get(HIDDEN_FROM_MODELS))
+        return {field.name: getattr(value, field.name) for field in shown}
     if isinstance(value, Mapping | list | tuple | str | bytes | bytearray | memoryview | BaseException | Enum):
         return value
 

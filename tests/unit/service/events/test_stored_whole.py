@@ -1,6 +1,7 @@
 """What an agent publishes is stored whole: metadata, a CloudEvent's attributes, system messages and dates."""
 
 import json
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -9,6 +10,7 @@ from mnemolog import SessionEvent, TurnEvent
 from mnemolog.audit.past import state_reading
 from mnemolog.client import Invalid
 from mnemolog.client.publishing import _ClientConnection
+from mnemolog.domain.chat.model_apis.results import format_result
 from mnemolog.domain.events import cloud_event
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.service.bus import CommandBus
@@ -117,6 +119,12 @@ def test_a_memorys_attributes_belong_to_its_text(memory, user):
         assert subject in repr(memory.history(entry.id))
         assert subject in repr(memory.history(copy.id))
         assert count_planned(memory, user, containing=subject) == 1
+
+
+def test_a_tool_that_returns_a_memory_does_not_show_its_attributes_to_the_model(memory, user):
+    entry = replace(memory.add("Lives in Oslo.", user=user), cloudevent={"subject": "order-7"})
+    for shown in (format_result([entry]), f"Found {entry}"):
+        assert ("Oslo" in shown, "order-7" in shown) == (True, False)
 
 
 def test_guarantee_7_a_deletions_attributes_are_not_stored(memory, folder, user):
