@@ -422,6 +422,16 @@ async def test_guarantee_2_undecided_command_is_not_erased(topics: Topics) -> No
     assert values == {first: None, second: b"secret"}
 
 
+@pytest.mark.parametrize("topics", ["sqlite"], indirect=True)
+@story
+async def test_guarantee_7_a_discard_clears_that_command_and_not_its_neighbours(topics: Topics) -> None:
+    log = await topics.open()
+    await log.take(0)
+    offsets = await log.append(0, [command(name, name.encode()) for name in "abc"])
+    await log.commit(0, transaction(offsets[-1] + 1, control=True, discard=(offsets[1],)))
+    assert [record.value for record in await log.commands(0, 0, 10)] == [b"a", None, b"c"]
+
+
 @story
 async def test_a_transaction_with_duplicate_dead_letters_commits(topics: Topics) -> None:
     log = await topics.open()

@@ -28,7 +28,7 @@ def test_audit_export(run, data, tmp_path, options, refusal):
 @pytest.mark.parametrize("options", [["--limit", "5"], ["--after", "1"], ["--order", "newest"], ["--follow"]])
 def test_a_count_of_events_takes_no_paging(run, data, options):
     bring(data, add_memory())
-    assert "--count-by counts all stored matches" in run("events", "--count-by", "type", *options).err
+    assert "no --limit, --after, --order or --follow" in run("events", "--count-by", "type", *options).err
 
 
 @pytest.mark.parametrize("rule", ["7", "=7", "paid=", "paid=soon", "paid=-1"])

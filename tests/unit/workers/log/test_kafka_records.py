@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.domain.values.records import UNREADABLE_HEADER, DeadLetter
-from mnemolog.workers.log.kafka.records import decode_dead_letter, fact_of
+from mnemolog.domain.values.records import UNREADABLE_HEADER, DeadLetter, OutcomeRecord
+from mnemolog.workers.log.kafka.records import decode_dead_letter, fact_of, outcome_of
 
 pytestmark = pytest.mark.unit
 
@@ -32,3 +32,10 @@ def test_a_fact_whose_key_or_headers_are_not_utf8_is_corrupt(key, headers):
 )
 def test_a_dead_letter_needs_a_key_and_a_reason(key, value, letter):
     assert decode_dead_letter(SimpleNamespace(key=key, value=value)) == letter
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "outcome"), [(b"c-1", b"{}", OutcomeRecord("c-1", b"{}")), (None, None, OutcomeRecord("", b""))]
+)
+def test_an_outcome_may_lack_its_key_and_value(key, value, outcome):
+    assert outcome_of(SimpleNamespace(key=key, value=value, offset=7)) == (7, outcome)
