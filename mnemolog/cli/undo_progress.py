@@ -1,4 +1,4 @@
-"""Show the progress of an undo.
+"""Show the progress of an undo, and of a plan that is waiting for the workers.
 
 A single request can't report progress, so we undo a shared memory in parts, each covering the answers from one period.
 All parts share one id, and a retry skips finished work.
@@ -9,20 +9,38 @@ An *echo* is an answer that repeats what is undone. A *reversal* (`of`) is the u
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from datetime import datetime
+from functools import cache
 from itertools import pairwise
 from operator import attrgetter
 from typing import Any
 
 from mnemolog.client import SHARED, Memory, Undone, UndoPlan
+from mnemolog.client.catching_up import Lag, on_lag
 from mnemolog.client.corrections import apply_undo, preview_undo
 from mnemolog.process.progress_bar import ProgressBar
 
 _LEAST_PART_ANSWERS = 100
 _MOST_PARTS = 10
 """The maximum number of requests per undo. Each rereads the earlier ones' changes, so more would be slower."""
+
+
+@contextmanager
+def show_waiting() -> Iterator[None]:
+    """Show how far the workers have advanced, if a plan in this block has to wait for them."""
+    totals: dict[str, int] = {}
+    with ExitStack() as stack:
+        open_bar = cache(lambda: stack.enter_context(ProgressBar(at_once=True)))
+
+        def show(lag: Lag) -> None:
+            total = totals.setdefault(lag.cutoff, lag.waiting)
+            open_bar().update(f"waiting for the {lag.stage}", total - lag.waiting, total)
+
+        stack.callback(on_lag.reset, on_lag.set(show))
+        yield
 
 
 def apply_with_progress(
@@ -37,7 +55,8 @@ def apply_with_progress(
     # Only split large undos of shared memories. Reversals can't be split, and the ids in `choices` must be validated
     # against the whole plan.
     if conditions["user"] != SHARED or conditions["of"] or choices or len(times) <= part_size:
-        return plan.apply(**choices)
+        with show_waiting():
+            return plan.apply(**choices)
 
     bounds = [conditions.get("answers_since"), *times[part_size::part_size], conditions.get("answers_until")]
     parts: list[Undone] = []

@@ -12,7 +12,7 @@ from pydantic import ValidationError
 from typing_extensions import TypedDict  # pydantic requires this version before Python 3.12
 
 from mnemolog.domain.values.errors import MnemologError, NetworkDisk, WriteRefused
-from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.outcomes import TITLE_KEPT, Reason, Rejected
 
 _MAX_FIELDS = 20
 _MAX_STEP_CHARACTERS = 100  # per segment of a field's path, since callers can choose their own keys
@@ -61,8 +61,19 @@ STATUS: Mapping[Reason | Failure, int] = {
 """The HTTP status of each reason. Clients choose their exception class by this status."""
 
 
+class Lag(TypedDict):
+    """Why a plan cannot be made yet: records before its `cutoff` are still `waiting` in a `stage`."""
+
+    stage: str
+    waiting: int
+    cutoff: str
+
+
 class ProblemDetails(TypedDict):
-    """An error as JSON (RFC 9457). `existing` is the id of the entity that causes a conflict."""
+    """An error as JSON (RFC 9457). `existing` is the id of the entity that causes a conflict.
+
+    If a plan has to wait for a `stage`, `inbox` or `views`, `waiting` counts the records. Retry it with the `cutoff`.
+    """
 
     type: str
     title: str
@@ -70,6 +81,9 @@ class ProblemDetails(TypedDict):
     detail: str
     reason: NotRequired[str]
     existing: NotRequired[str]
+    stage: NotRequired[str]
+    waiting: NotRequired[int]
+    cutoff: NotRequired[str]
 
 
 class FieldError(TypedDict):
@@ -94,12 +108,14 @@ class ServiceError(MnemologError):
         fields: Sequence[FieldError] = (),
         existing: str | None = None,
         retry_after: int | None = None,
+        lag: Lag | None = None,
     ) -> None:
         self.reason = reason
         self.fields = tuple(fields[:_MAX_FIELDS])
         self.detail = detail or "; ".join(map(_describe_field, self.fields))
         self.existing = existing
         self.retry_after = retry_after
+        self.lag = lag
         super().__init__(self.detail)
 
     def to_problem(self) -> ProblemDetails:
@@ -108,7 +124,7 @@ class ServiceError(MnemologError):
         problem["reason"] = self.reason.value
         if self.existing:
             problem["existing"] = self.existing
-        return problem
+        return problem if self.lag is None else {**problem, **self.lag}
 
 
 def make_problem(status: int, detail: str) -> ProblemDetails:
@@ -133,7 +149,8 @@ def not_found_error(noun: str) -> ServiceError:
 
 def rejection_error(rejected: Rejected) -> ServiceError:
     """Return the error for a rejected command."""
-    return ServiceError(rejected.reason, rejected.detail, existing=rejected.existing)
+    reason = Failure.FORBIDDEN if rejected == TITLE_KEPT else rejected.reason
+    return ServiceError(reason, rejected.detail, existing=rejected.existing)
 
 
 def field_errors(error: ValidationError, path: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:

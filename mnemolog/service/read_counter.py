@@ -18,7 +18,16 @@ from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageFilter, UsageRecord, UsageScope, slot_of_scope
+from mnemolog.domain.ports.usage import (
+    HOUR,
+    Action,
+    LastUse,
+    UsageFilter,
+    UsageRecord,
+    UsageScope,
+    drop_queries,
+    slot_of_scope,
+)
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import SECOND
 
@@ -174,12 +183,14 @@ class Recorder:
         with self.writing, self._lock:
             self._forget_records(usage_filter)
 
-    def forget_queries(self, usage_filter: UsageFilter) -> None:
-        """Drop the queries of the matching records, and keep their counts."""
+    def forget_queries(
+        self, usage_filter: UsageFilter, drop: Callable[[UsageRecord], UsageRecord] = drop_queries
+    ) -> None:
+        """Remove queries from the matching records with `drop`, and keep their counts."""
         with self.writing, self._lock:
             for series, open_record in list(self._rolling.items()):
                 if open_record.queries and usage_filter.fits(open_record.snapshot()):
-                    open_record.queries = ()
+                    open_record.queries = drop(open_record.snapshot()).queries
                     self._close_record(series)
 
     def _forget_records(self, usage_filter: UsageFilter) -> None:

@@ -1,4 +1,4 @@
-"""Enforce a credential's limits on what it writes: the roles `reader` and `appender`, and a token's agent.
+"""Enforce a credential's limits on what it writes: the limiting roles, and a token's agent.
 
 The guard calls this for every command, whichever route it came from. Unknown commands are refused by default, so
 limited credentials cannot use a new command until it is classified here.
@@ -6,32 +6,58 @@ limited credentials cannot use a new command until it is classified here.
 
 from __future__ import annotations
 
-from mnemolog.domain.aggregates.memory import MemoryTarget, Owner, PutMemory
-from mnemolog.domain.aggregates.message import Conversation, MessageTarget
+from mnemolog.domain.aggregates.memory import AddMemory, MemoryTarget, Owner, PutMemory
+from mnemolog.domain.aggregates.message import AddMessage, AddMessages, Conversation, MessageTarget
 from mnemolog.domain.aggregates.named_session import AddEvent
 from mnemolog.domain.aggregates.session_commands import AppendEvents, CreateSession
 from mnemolog.domain.aggregates.space import CreateSpace
+from mnemolog.domain.codec import Envelope
 from mnemolog.domain.erasure.ranges import ThingTarget
-from mnemolog.domain.ports.queries import ThingKind
+from mnemolog.domain.ports.queries import Filter, ThingKind
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import not_found_error
 
+_PUBLISHED = (AddMemory, PutMemory, AddMessage, AddMessages, AddEvent)
+"""The commands that the four plain event types stand for. `Publisher` sends them in this form."""
+
 
 def limit_to_adding(principal: Principal, command: Command) -> Command:
-    """Return an appender's command, changed if necessary so that it cannot replace anything.
+    """Return a limited credential's command. An appender's is changed if necessary, so that it replaces nothing.
 
     Raises ServiceError if the command does more than add data.
     """
+    if not isinstance(command, _PUBLISHED):
+        principal.refuse_limit("publisher")
     # Learning and imports add data too, but they also change existing memories.
     principal.require_writing(only_adds=command.ADDS and command.SENDER == "agent")
-    if not isinstance(command, PutMemory):
+    if not (isinstance(command, PutMemory) and principal.has_limit("appender")):
         return command
 
     # With an expected version of 0, the sequencer rejects a key that exists.
     principal.require_writing(only_adds=not command.target.expected)
     return command.model_copy(update={"target": command.target.model_copy(update={"expected": 0})})
+
+
+async def protect_title(queries: StoreQueries, principal: Principal, envelope: Envelope) -> Envelope:
+    """Mark an appender's messages for rejection if they would change the title of an existing conversation.
+
+    Only the views know titles, and only the sequencer knows retries. A retry must succeed even if somebody has renamed
+    the conversation since its first attempt.
+    """
+    command = envelope.command
+    if not (isinstance(command, AddMessage | AddMessages) and principal.has_limit("appender")):
+        return envelope
+
+    names = command.target.agent, command.target.invoker, command.target.group
+    titles = {part.title for part in command.parts if part.title is not None}
+    if not titles or titles == {await queries.title(principal.tenant, *names)}:
+        return envelope
+    if not await queries.messages(principal.tenant, Filter(*names), 0, 1):
+        return envelope
+    return envelope._replace(extras={**(envelope.extras or {}), "keeps_title": True})
 
 
 async def require_own_agent(

@@ -7,6 +7,7 @@ from typing import Final
 
 from mnemolog.domain.aggregates.message import AddMessage, AddMessages
 from mnemolog.domain.aggregates.space import CreateSpace
+from mnemolog.domain.values.ids import get_key_owner
 from mnemolog.domain.values.schema import Command
 
 OWN_SOURCE: Final = "mnemolog-publisher"
@@ -34,7 +35,7 @@ def hash_source(actor: str, source: str) -> str:
     return (
         ""
         if source in {"", OWN_SOURCE}
-        else hashlib.sha256(f"{actor}\0{source}".encode(errors="replace")).hexdigest()[:16]
+        else hashlib.sha256(f"{get_key_owner(actor)}\0{source}".encode(errors="replace")).hexdigest()[:16]
     )
 
 

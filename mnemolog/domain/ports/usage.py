@@ -288,6 +288,6 @@ def find_erased_queries(record: FactRecord) -> UsageFilter | None:
     return UsageFilter(fact.tenant, before=before, queries_in=fact.slot)
 
 
-def drop_queries(record: UsageRecord) -> UsageRecord:
-    """Return a record without its queries."""
-    return replace(record, queries=())
+def drop_queries(record: UsageRecord, matches: Callable[[str], bool] = lambda _: True) -> UsageRecord:
+    """Return a record without the queries that match. By default, all do."""
+    return replace(record, queries=tuple(query for query in record.queries if not matches(query)))

@@ -1,35 +1,39 @@
 """Erase a person's search texts from the usage log when a plan is applied.
 
 A secret may have been searched for with an agent that stores nothing about it, so the erased items' facts do not lead
-to it. A plan is applied without its text, so all of the person's search texts are erased. The counts stay.
+to it. If a plan is applied without its text, all of the person's search texts are erased. The counts stay.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from mnemolog.domain.ports.usage import UsageFilter, drop_queries
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.service.context import Context
+from mnemolog.service.corrections.phrases import Phrase
 from mnemolog.service.ports import Ports
 
 
 async def warn_about_search_texts(ports: Ports, ctx: Context, user: str, text: str) -> list[str]:
     """Return a warning if recorded searches contain a text, for a plan that would otherwise seem to erase nothing."""
     records = await ports.find_searches(_select(ctx, user))
-    count = sum(text.casefold() in query.casefold() for record in records for query in record.queries)
+    phrase = Phrase(text)
+    count = sum(phrase.is_in(query) for record in records for query in record.queries)
     searches = format_count(count, "recorded search")
     return [f"the usage log has this text in {searches}; applying the plan erases it there"] if count else []
 
 
-async def erase_search_texts(ports: Ports, ctx: Context, user: str) -> None:
-    """Erase a person's stored and buffered search texts."""
+async def erase_search_texts(ports: Ports, ctx: Context, user: str, containing: str | None) -> None:
+    """Erase a person's stored and buffered search texts: those that contain a text, or else all."""
     if not ports.search_texts:
         return
     selection = _select(ctx, user)
+    drop = partial(drop_queries, matches=Phrase(containing).is_in) if containing else drop_queries
     if ports.recorder is not None:
-        await asyncio.to_thread(ports.recorder.forget_queries, selection)
-    await ports.use_usage_log(lambda usage: usage.redact(drop_queries, selection))
+        await asyncio.to_thread(ports.recorder.forget_queries, selection, drop)
+    await ports.use_usage_log(lambda usage: usage.redact(drop, selection))
 
 
 def _select(ctx: Context, user: str) -> UsageFilter:

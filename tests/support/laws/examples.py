@@ -83,6 +83,9 @@ EXAMPLES = {
     "a withdrawn event stays so until it is reinstated": (
         "a=recorded; b=withdraw event@a; c=retry@a; d=move; e=reinstate event@a; f=update event@a"
     ),
+    "an undo by condition takes one event, until it is reversed": (
+        "a=recorded in batch; b=recorded; c=withdraw by condition@a; d=retry@a; e=move; f=reinstate event@a"
+    ),
     "a restore withdraws an event again": "a=recorded; b=back up; c=withdraw event@a; d=restore backup",
     "a withdrawn event expires": "a=recorded in batch; b=withdraw event@a; c=messages expire",
     "a hold keeps a withdrawn event": "a=recorded; b=hold; c=withdraw event@a; d=erase word@a; e=reinstate event@a",

@@ -61,7 +61,8 @@ def _take_snapshot(story) -> Snapshot:
 
 def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> Iterator[str]:
     stored_ids = {identifier for items in present.lists.values() for identifier in items}
-    if "withdraw event" in story.rows.values():  # Queries omit a withdrawn event, although it is still stored.
+    # Queries omit a withdrawn event, although it is still stored.
+    if {"withdraw event", "withdraw by condition"} & {*story.rows.values()}:
         events = story.memory.replay(user=story.user).events
         stored_ids |= {f"{event.session_id}/{event.sequence}" for event in events if event.withdrawn}
     # An agent's erasure records can only be located while some stored data still refers to that agent.

@@ -133,7 +133,7 @@ def over_http(
 @pytest.fixture
 def on_folder(tmp_path: Path) -> tuple[Script, list[FactRecord]]:
     """Run the script through `Memory.publisher()`, and return it with the stored facts."""
-    with Memory(tmp_path / "folder", model="hashing") as memory:
+    with Memory(tmp_path / "folder", model="hashing", actor="anonymous") as memory:
         script = Script(memory.publisher())
         script.run()
         return script, asyncio.run(_facts(FolderFiles(tmp_path / "folder")))

@@ -14,6 +14,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.cli import connection, events
 from mnemolog.cli.main import main
+from mnemolog.client.transport import name_program
 from mnemolog.folder.sharing import holder
 from mnemolog.service.events import event_pages
 from tests.support.waiting import until
@@ -52,7 +53,7 @@ def test_json_lines_follow_the_filters_across_pages(shell):
     assert list_sequences(*failed, "--order", "newest", "--limit", "2") == [8, 4]
     assert list_sequences(*failed, "--after", "0") == [4, 8]
     assert list_sequences("--agent", "shop") == [0]
-    assert list_sequences("--writer", "anonymous", "--user", "bo") == [0]
+    assert list_sequences("--writer", name_program(), "--user", "bo") == [0]
     assert list_sequences("--writer", "judge") == []
     assert list_sequences("--until", "2020-01-01") == []
 
@@ -66,7 +67,7 @@ def test_a_pipe_gets_one_whole_line_for_each_event(shell):
     (line,) = shell("--user", "bo").out.splitlines()
     *cells, body, writer, created = line.split("\t")
     assert cells[1:] == ["bo", "other", "0", "shop", "note\\u001b[2J"]
-    assert (writer, created) == ("anonymous", cells[0])
+    assert (writer, created) == (name_program(), cells[0])
     assert json.loads(body) == {"text": "a\tb\n" + "x" * 999}
 
 

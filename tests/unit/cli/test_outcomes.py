@@ -9,6 +9,7 @@ import pytest
 
 from mnemolog import Memory, SessionEvent
 from mnemolog.client import NotFound
+from mnemolog.client.transport import name_program
 from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
 from tests.support.files import find_files
@@ -50,11 +51,11 @@ def test_a_rejection_shows_its_time_sender_and_id(run, memory):
     accepted, rejected = tail(run)
     assert start <= datetime.fromisoformat(accepted["time"]) < datetime.fromisoformat(rejected["time"])
     origin = [rejected[name] for name in ("sender", "tenant", "type", "id")]
-    assert origin == ["anonymous", "local", "session.add-event.v1", "billing-4711"]
+    assert origin == [name_program(), "local", "session.add-event.v1", "billing-4711"]
 
     line = run("outcomes", "tail", "--limit", "1").out
     assert line.startswith(rejected["time"])
-    assert line.endswith('source="anonymous" tenant="local" type="session.add-event.v1" id="billing-4711"\n')
+    assert line.endswith(f'source="{name_program()}" tenant="local" type="session.add-event.v1" id="billing-4711"\n')
 
 
 def test_filters_search_all_outcomes_and_not_only_the_newest(run, data, tmp_path):
@@ -129,7 +130,7 @@ def test_a_backup_has_no_ids(run, memory, tmp_path):
     run("backup", str(tmp_path / "backup.tar"))
     with tarfile.open(tmp_path / "backup.tar") as backup:
         assert not [member for member in backup if b"Quince" in backup.extractfile(member).read()]
-    assert list_rejected(run) == [("anonymous", "Quince")]
+    assert list_rejected(run) == [(name_program(), "Quince")]
 
 
 def test_ids_expire_with_their_outcomes(data):

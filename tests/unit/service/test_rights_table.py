@@ -36,8 +36,10 @@ ROWS = {
         memories_add memories_add_many conversations_add conversations_begin_turn conversations_finish_turn
         conversations_add_results conversations_look_up conversations_sync actions_add actions_add_many
         sap_create_memory sap_create_message datarobot_events_append datarobot_events_append_batch chat_complete
-        tool:add_memory memory.add-memory.v1 memory.put-memory.v1 message.add-message.v1 message.add-messages.v1
-        session.add-event.v1 session.append-events.v1""",
+        tool:add_memory session.append-events.v1""",
+    "Publish them to `/commands`": """
+        memory.add-memory.v1 memory.put-memory.v1 message.add-message.v1 message.add-messages.v1
+        session.add-event.v1""",
     "Create memory spaces and their sessions": """
         datarobot_spaces_create datarobot_sessions_create space.create-space.v1 session.create-session.v1""",
     "Change, undo or erase memories and messages": """
@@ -125,6 +127,10 @@ KINDS = [
     Kind("token", "", "person", user="ann", agent="judge"),
     Kind("token", "appender", "program", agent=AGENT),
     Kind("token", "appender", "program", agent="judge"),
+    Kind("token", "publisher", "program"),
+    Kind("token", "publisher appender", "person", user="ann", agent=AGENT),
+    Kind("client", "publisher", "program"),
+    Kind("oidc", "program auditor publisher", "program auditor"),
     Kind("client", "", "program"),
     Kind("client", "admin", "program admin"),
     *(Kind("client", limit, "program") for limit in ("reader", "appender")),
@@ -144,7 +150,7 @@ def read_table():
 
 
 def is_allowed(kind, cells):
-    limits = [cells[role] for role in kind.roles.split() if role in {"reader", "appender"}]
+    limits = [cells[role] for role in kind.roles.split() if role in {"reader", "appender", "publisher"}]
     if kind.agent:
         limits.append("yes" if (cells["--agent"], kind.agent) == ("own agent", AGENT) else cells["--agent"])
     return "yes" in map(cells.get, kind.rights.split()) and {*limits} <= {"yes"}

@@ -17,6 +17,7 @@ from mnemolog import Memory
 from mnemolog.audit.past import rereading, user_slots
 from mnemolog.cli.main import main
 from mnemolog.client import TooLarge
+from mnemolog.client.transport import name_program
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.long_responses import LongResponse
 from mnemolog.projections.person_export import PersonExporter
@@ -30,7 +31,7 @@ SESSIONS, EVENTS, EVENT_BYTES = 12, 10, 100_000
 DATA_BYTES = SESSIONS * EVENTS * EVENT_BYTES
 ROUTES = {
     "history of a period": "/audit/history?since=2000-01-01",
-    "history of a writer": "/audit/history?writer=anonymous",
+    "history of a writer": f"/audit/history?writer={name_program()}",
     "history of a user": "/audit/history?user=ann",
     "state of the tenant": "/audit/state?as_of=2999-01-01",
     "state of a user": "/audit/state?as_of=2999-01-01&user=ann",

@@ -8,6 +8,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.audit import verifier
+from mnemolog.client.transport import name_program
 from tests.support.command_line import bring
 from tests.support.sample_commands import add_event
 from tests.support.served_folder import serve_folder
@@ -33,7 +34,7 @@ def list_types(entries):
 def test_show_filters_by_period_with_or_without_a_user_or_a_writer(run, events):
     period = ["--since", events[1].updated.isoformat(), "--until", events[2].updated.isoformat()]
     assert list_types(read_json(run, "show", *period)) == ["first", "last"]
-    assert list_types(read_json(run, "show", *period, "--writer", "anonymous")) == ["first", "last"]
+    assert list_types(read_json(run, "show", *period, "--writer", name_program())) == ["first", "last"]
     assert list_types(read_json(run, "show", *period, "--user", "ann")) == ["last"]
     assert "such as token/ID" in run("audit", "show", *period, "--writer", "bot").err
     assert "--agent requires --user" in run("audit", "show", *period, "--agent", "bot").err
@@ -57,8 +58,8 @@ def test_the_routes_apply_a_filter_or_reject_it(data, events):
         def read(route, **query):
             return list_types(client.get(route, params=query).raise_for_status().json()["entries"])
 
-        assert read("history", writer="anonymous", **period) == ["first", "last"]
-        assert read("changes", writer="anonymous", **period) == ["last", "first"]
+        assert read("history", writer=name_program(), **period) == ["first", "last"]
+        assert read("changes", writer=name_program(), **period) == ["last", "first"]
         assert read("changes", after="start", type="late", until=str(events[3].updated.date())) == ["late"]
         assert read("changes", writer="token/other") == read("history", user="ann", writer="token/other") == []
         assert client.get("state?stream=run&as_of=2100-01-01").json()["unknown"]

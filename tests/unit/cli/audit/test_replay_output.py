@@ -11,6 +11,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client import Invalid
+from mnemolog.client.transport import name_program
 from mnemolog.workers.log.sqlite.log import SqliteLog
 
 pytestmark = pytest.mark.unit
@@ -106,7 +107,7 @@ def test_terminal_output_marks_changed_and_erased_events(read):
 
     rows = map(json.loads, read(*replay, "--json").splitlines())
     (submitted,) = (row["created"] for row in rows if row.get("type") == "submit")
-    assert "session job, event 1, by anonymous" in read(*replay, "--as-of", submitted)
+    assert f"session job, event 1, by {name_program()}" in read(*replay, "--as-of", submitted)
 
 
 def test_a_replay_for_one_agent_warns_that_events_are_omitted(run):

@@ -42,3 +42,23 @@ def test_a_plan_of_an_agents_token_spares_the_searches_of_other_agents(tmp_path)
         expect(bank("POST", "/forget", {"user": "ann", "ids": [memory["id"]]}))
     assert not find_files(tmp_path, b"locker at the bank")
     assert find_files(tmp_path, b"locker at the shop")
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_plan_spares_the_searches_without_its_text(tmp_path, monkeypatch, is_written):
+    monkeypatch.setenv("MNEMOLOG_USAGE", "queries")
+    memory = Memory(tmp_path, model="hashing")
+    memory.add("The locker has a code.", user="ann")
+    for secret in ("zq4821x", "kept1234"):
+        assert memory.search(f"locker code {secret}", user="ann")
+    if is_written:
+        memory.close()
+        memory = Memory(tmp_path, model="hashing")
+
+    with memory:
+        for conditions in ({"containing": "hunter2"}, {"where": {"topic": "none"}}, {"containing": "zq4821x"}):
+            plan = memory.plan_erasure(user="ann", **conditions)
+            assert not plan.items
+            plan.apply()
+    assert not find_files(tmp_path, b"zq4821x")
+    assert find_files(tmp_path, b"locker code kept1234")

@@ -8,6 +8,7 @@ import pytest
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Conflict, Invalid, NotFound, TooLarge
+from mnemolog.client.transport import name_program
 from mnemolog.service.echoes.echoes import EchoFinder
 from tests.support import models
 from tests.support.sharing import memory, shared_folder, tell_people  # noqa: F401 -- fixtures
@@ -104,7 +105,7 @@ def test_undoing_a_writer_affects_all_people_and_withdraws_a_late_echo(memory):
     echo = ask(memory, "ann", "Fenwick does.")
     running = memory.conversation("late", user="bob").begin_turn(QUESTION)
 
-    memory.undo(writer="anonymous", user=SHARED).apply()
+    memory.undo(writer=name_program(), user=SHARED).apply()
     assert list_withdrawn(memory, echo, running.finish("Fenwick does.")) == [True, True]
 
 

@@ -308,7 +308,8 @@ def test_an_undo_withdraws_added_events_and_reports_edits_and_deletions(memory, 
 
     selection = {"writer": memory.history(wrong.id)[0].actor, "since": wrong.created}
     plan = memory.undo(**selection, user=None if is_for_all else user)
-    changed, deletions = plan.warnings
+    changed, deletions, unnamed = plan.warnings
+    assert "`actor=`" in unnamed
     assert re.search(r"changes to 1 event of a session: 0; .*\.update\(N", changed)
     assert f"{session}/0" in [change.id for change in plan.changes]
     assert re.search(f"2 deletions.*: event 2 of session .*, memory {deleted.id}$", deletions)

@@ -28,7 +28,9 @@ export const isTransient = (error) => error.status === 0 || error.status >= 429;
 export const request = (path, { signal = getScreenSignal(), ...options } = {}) =>
   unlessAborted(send(path, options, signal), signal);
 
-async function send(path, { method = "GET", query = {}, body, key }, signal) {
+const MOST_STALLS = 10;
+
+async function send(path, { method = "GET", query = {}, body, key }, signal, lastWaiting = null, stalls = 0) {
   const url = new URL(path, BASE);
   for (const [name, value] of Object.entries(query))
     if (value !== null && value !== undefined) url.searchParams.set(name, value);
@@ -52,7 +54,13 @@ async function send(path, { method = "GET", query = {}, body, key }, signal) {
   } catch {
     throw new ApiError(0, "The server does not answer.");
   }
-  throw await readError(response);
+  const error = await readError(response.clone());
+  // A plan waits for the workers to reach its cutoff. Keep asking for as long as they advance.
+  const { cutoff, waiting } = (response.status === 503 && parseJson(await response.text())) || {};
+  const hasAdvanced = cutoff !== body?.cutoff || waiting !== lastWaiting;
+  if (!cutoff || (!hasAdvanced && stalls >= MOST_STALLS)) throw error;
+  await new Promise((resolve) => setTimeout(resolve, 1_000));
+  return send(path, { method, query, body: { ...body, cutoff }, key }, signal, waiting, hasAdvanced ? 0 : stalls + 1);
 }
 
 /** Matches a JSON number that may not fit a double, such as `: 0.12345678901234567890` or `[1e400`. */

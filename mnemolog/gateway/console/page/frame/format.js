@@ -67,6 +67,7 @@ export function formatLocal(time) {
 /** Name an author. The log has no names of people, so their tokens are recognized by the overview of a `person`. */
 export function formatActor(actor, person = null) {
   if (actor === "anonymous") return "local program";
+  if (actor?.startsWith("anonymous/")) return actor.replace("anonymous/", "local program ");
   const unnamed = /^token\/t-([0-9a-f]{4})[0-9a-f]{8}$/.exec(actor);
   if (!unnamed) return (actor ?? "unknown").replace(/^(client|token|worker|operator)\//, "");
   const own = person?.credentials.some(({ id }) => actor === `token/${id}`);

@@ -107,7 +107,7 @@ export function showNavigation() {
     $("foot"),
     h("span", "Tenant ", h("b", session.tenant)),
     h("span", { title: session.name }, userText(formatActor(session.speaker ?? session.name))),
-    ...(session.limit ? [h("span.chip", session.limit === "reader" ? "Can only read" : "Can only read and add")] : []),
+    ...(session.limit ? [h("span.chip", { reader: "Can only read", appender: "Can only read and add" }[session.limit] ?? "Can only publish")] : []),
     ...(session.agent ? [h("span.chip", "Writes only as ", userText(session.agent))] : []),
     ...(session.open ? [h("span.chip.bad", "Authentication is off")] : []),
     h(

@@ -133,7 +133,7 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
     async apply(plan) {
       const ids = new Set(choices.list(plan).map(({ id }) => id));
       const keep = plan.items.map(({ id }) => id).filter((id) => !ids.has(id));
-      const body = { user: plan.user, ids: [...ids], keep, exact: true };
+      const body = { user: plan.user, ids: [...ids], keep, exact: true, containing: choices.match || undefined };
       report(plan, await request("forget", { method: "POST", body, signal: null }));
     },
     recover(plan, current) {

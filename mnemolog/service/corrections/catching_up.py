@@ -1,0 +1,61 @@
+"""Make a plan wait until the views show everything that was published before it began.
+
+There are two stages. First the routers must reach the end that the inbox had when the plan began, and then the views
+must reach the end that the command log had after that. A call only waits briefly. Its error contains the current
+stage's ends as a `cutoff`, which the retry sends back. Otherwise, workers with a steady lag would never be in time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+from pydantic import Field
+
+from mnemolog.domain.text.plurals import format_count
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.backlog import UNKNOWN_ENDS, Inbox
+from mnemolog.service.errors import Failure, Lag, ServiceError
+from mnemolog.service.ports import Ports
+
+Cutoff = Annotated[
+    Annotated[str, Field(max_length=100_000, pattern=r"^(inbox|views)(-[0-9]{1,19})+$")] | None,
+    Field(description="when retrying after a 503, that error's `cutoff`, so that newer writes are not waited for"),
+]
+_WORKERS = {"inbox": "routers", "views": "sequencers and projectors"}
+_INBOX_UNREACHABLE = (
+    "cannot plan yet, because the inbox topic is not visible and published events may be waiting in it; "
+    "check that it exists, and check the gateway's ACLs"
+)
+
+
+async def wait_for_published(ports: Ports, ctx: Context, cutoff: str | None) -> None:
+    """Wait briefly for the inbox and the views. Raises a retryable ServiceError if they are still behind."""
+    stage, *numbers = (cutoff or "inbox").split("-")
+    ends = [int(number) for number in numbers]
+    cutoffs = ports.people.cutoffs
+    if stage == "inbox":
+        if ports.inbox is not None:
+            await _wait_for_routers(ports.inbox, ends)
+        ends = await cutoffs.take(ports.command_ends)
+
+    if not await cutoffs.catch_up(ctx, ends) and (waiting := await cutoffs.count_waiting(ends)):
+        raise _explain_lag(waiting, ends, "views")
+
+
+async def _wait_for_routers(inbox: Inbox, ends: Sequence[int]) -> None:
+    ends = ends or await inbox.read_backlog()
+    if ends == UNKNOWN_ENDS:
+        raise ServiceError(Failure.AWAY, _INBOX_UNREACHABLE, retry_after=1)
+    if ends and (waiting := await inbox.count_waiting(ends)):
+        raise _explain_lag(waiting, ends, "inbox")
+
+
+def _explain_lag(waiting: int, ends: Sequence[int], stage: str) -> ServiceError:
+    detail = (
+        f"nothing was planned or changed, because the {_WORKERS[stage]} are behind: the plan is waiting for about "
+        f"{format_count(waiting, 'record')} to {'leave the inbox' if stage == 'inbox' else 'reach the views'}. "
+        "Check that those workers are running, and retry (over HTTP, with this error's `cutoff`)"
+    )
+    lag = Lag(stage=stage, waiting=waiting, cutoff="-".join([stage, *map(str, ends)]))
+    return ServiceError(Failure.AWAY, detail, retry_after=1, lag=lag)
