@@ -141,3 +141,21 @@ def test_a_plan_to_erase_an_unknown_conversation_is_refused(connect):
 def test_an_agents_token_is_told_what_to_do_instead(agent, refusal):
     with pytest.raises(ServiceError, match=refusal):
         Principal("acme", "token/1", agent="judge").require_agent(agent)
+
+
+@pytest.mark.parametrize(("emitter", "is_allowed"), [("judge", True), ("clerk", False)])
+def test_an_agents_token_appends_only_its_own_events_to_an_sdks_session(connect, emitter, is_allowed):
+    judge = connect(None, "program", agent="judge")
+    space = expect(judge("POST", "/api/v2/memory/new/", {}))["memorySpaceId"]
+    session = expect(judge("POST", f"/api/v2/memory/{space}/sessions/", {"participants": ["0" * 24]}))["id"]
+    event = {"body": {"content": "Hello"}, "emitter": {"type": "agent", "id": emitter}, "type": "message"}
+    answer = judge("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", event)
+    assert answer.status_code == (201 if is_allowed else 403), answer.text
+
+
+@pytest.mark.parametrize(("agent", "status"), [("judge", 200), ("clerk", 404)])
+def test_a_plan_for_one_agent_finds_only_that_agents_event(connect, agent, status):
+    program = connect()
+    event = expect(program("POST", "/events", {"user": "ann", "session": "case", "type": "said", "agent": "judge"}))
+    selection = {"user": "ann", "agent": agent, "about": f"{event['session_id']}/{event['sequence']}"}
+    assert program("POST", "/forget/preview", selection).status_code == status

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from pydantic import ValidationError
 
+from mnemolog.domain.aggregates import access
 from mnemolog.domain.aggregates.access import (
     ClientCreated,
     ClientRevoked,
@@ -86,3 +87,10 @@ def test_guarantee_10_a_credential_id_allows_only_url_safe_characters(client: st
 def test_guarantee_10_invalid_zones_subscribers_and_roles_are_rejected(fields: dict[str, Any]) -> None:
     with pytest.raises(ValidationError):
         create_client(**fields)
+
+
+@pytest.mark.parametrize("right", sorted(access.RIGHTS - {"person"}))
+def test_a_token_has_only_the_right_that_its_role_names(right):
+    assert access.token_rights(None, [right]) == access.token_rights(None, [right, "reader"]) == {right}
+    assert access.token_rights(None, ["reader"]) == {"program"}
+    assert access.token_rights("ann", [right]) == {"person"}
