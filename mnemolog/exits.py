@@ -3,7 +3,8 @@
 1. A normal exit finishes twice: among the exit handlers, while `logging` still works, and again after the last of them.
 2. `os._exit` runs no exit handlers, so it is wrapped. RQ, Celery and `multiprocessing` end their children with it.
 3. Our SIGTERM handler stands in for the default action: it finishes, and then dies of the signal. Programs see it as
-   `SIG_DFL`, and get it back by setting `SIG_DFL`, as uvicorn does just before it raises the signal again.
+   `SIG_DFL`, and get it back by setting `SIG_DFL`, as uvicorn does just before it raises the signal again. SIGHUP,
+   which a closed terminal sends, is treated in the same way, and everything said of SIGTERM below applies to it too.
 
 Only the main thread can set a signal handler, but any thread may create a publisher. So `install` runs when `mnemolog`
 is imported, and this module must import quickly. The handler lies dormant until the first command is published, because
@@ -27,6 +28,7 @@ _EXIT_SECONDS = 120.0
 """How long a normal exit waits for a server that does not answer."""
 _DEFER_SECONDS = 1.0
 _REPEAT_SECONDS = 0.005
+_SIGNALS = (signal.SIGTERM, signal.SIGHUP) if os.name == "posix" else ()
 _LOCK_OWNERS = frozenset({"mnemolog", "kafka", "httpx2", "httpcore2", "logging", "importlib"})
 """The packages whose locks the sending threads need."""
 
@@ -69,6 +71,7 @@ class _Process:
         self.has_set_handler = False  # whether the program has taken SIGTERM over since then
         self.exit_began: float | None = None
         self.terminated_at: float | None = None
+        self.fatal_signal: int = signal.SIGTERM  # the signal that arrived at that time
         self.finishing: list[int] = []  # the threads that are in `_finish`
         self.is_ending = False  # whether the last `finish` has begun
         self.is_dying = False  # whether SIGTERM's `finish` has begun
@@ -98,16 +101,17 @@ class _ExitHandler:
 
 
 def install() -> None:
-    """Take over `os._exit`, and SIGTERM unless the program handles or ignores it."""
+    """Take over `os._exit`, and each of the signals unless the program handles or ignores it."""
     os._exit = _finish_and_exit
     if os.name != "posix":  # Windows has no fork, and ends a process without a signal.
         return
 
     os.register_at_fork(before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_child)
     _signal.signal, _signal.getsignal = _replace_default, _hide_handler
-    if _get_handler(signal.SIGTERM) == signal.SIG_DFL:
-        with suppress(ValueError):  # This is not the main thread.
-            _replace_default(signal.SIGTERM, _signal.SIG_DFL)
+    for number in _SIGNALS:
+        if _get_handler(number) == signal.SIG_DFL:
+            with suppress(ValueError):  # This is not the main thread.
+                _replace_default(number, _signal.SIG_DFL)
 
 
 def register(work: Work) -> None:
@@ -181,7 +185,7 @@ def _finish_and_exit(status: int) -> NoReturn:
 
 
 def _replace_default(number: int, handler: Any, /) -> Any:
-    is_default = number == signal.SIGTERM and handler == signal.SIG_DFL
+    is_default = number in _SIGNALS and handler == signal.SIG_DFL
     _process.has_set_handler |= number == signal.SIGTERM and not is_default
     previous = _set_handler(number, _on_sigterm if is_default else handler)
     if is_default:
@@ -191,19 +195,26 @@ def _replace_default(number: int, handler: Any, /) -> Any:
 
 def _rest_handler() -> None:
     is_unneeded = _process.work is None
-    if _set_action and is_unneeded and _get_handler(signal.SIGTERM) is _on_sigterm:
-        _process.dormant_action = _set_action(signal.SIGTERM, None) or _process.dormant_action
+    if _set_action and is_unneeded:
+        for number in _list_handled():
+            _process.dormant_action = _set_action(number, None) or _process.dormant_action
         if _process.work is not None:  # Another thread has published meanwhile.
             _wake_handler()
 
 
 def _wake_handler() -> None:
-    if _process.dormant_action is None or _get_handler(signal.SIGTERM) is not _on_sigterm:
+    if _process.dormant_action is None:
         return
-    if previous := _set_action(signal.SIGTERM, _process.dormant_action):  # A C library has its own handler.
-        _set_action(signal.SIGTERM, previous)
-    if (module := sys.modules.get("multiprocessing")) and module.parent_process():
+    for number in (handled := _list_handled()):
+        if previous := _set_action(number, _process.dormant_action):  # A C library has its own handler.
+            _set_action(number, previous)
+    if signal.SIGTERM in handled and (module := sys.modules.get("multiprocessing")) and module.parent_process():
         _watch_wakeups()
+
+
+def _list_handled() -> list[int]:
+    """Return the signals that the program has left to us."""
+    return [number for number in _SIGNALS if _get_handler(number) is _on_sigterm]
 
 
 def _watch_wakeups() -> None:
@@ -239,14 +250,15 @@ def _hide_handler(number: int, /) -> Any:
     return _signal.SIG_DFL if handler is _on_sigterm else handler
 
 
-def _on_sigterm(_number: int, frame: FrameType | None) -> None:
+def _on_sigterm(number: int, frame: FrameType | None) -> None:
     """Stop the program where it is, finish, and die. A repeated signal, as `timeout` sends, changes nothing.
 
     If the interrupted code may hold a lock that sending needs, let it go on, and look again a moment later.
     """
     if _process.is_dying:
         return
-    is_first = _process.terminated_at is None
+    if is_first := _process.terminated_at is None:
+        _process.fatal_signal = number
     _process.terminated_at = terminated_at = _process.terminated_at or time.monotonic()
 
     if _thread.get_ident() in _process.finishing:
@@ -276,7 +288,7 @@ def _may_hold_lock(frame: FrameType | None) -> bool:
 
 def _repeat_sigterm(main_thread: int) -> None:
     while _process.terminated_at is not None and not _process.is_dying:
-        signal.pthread_kill(main_thread, signal.SIGTERM)
+        signal.pthread_kill(main_thread, _process.fatal_signal)
         time.sleep(_REPEAT_SECONDS)
 
 
@@ -289,12 +301,12 @@ def _die() -> None:
         if _process.work is not None:
             _process.work.finish(0.0)
     finally:
-        _set_handler(signal.SIGTERM, _signal.SIG_DFL)
-        signal.raise_signal(signal.SIGTERM)
+        _set_handler(_process.fatal_signal, _signal.SIG_DFL)
+        signal.raise_signal(_process.fatal_signal)
         # The first process of a container survives that, and carries on as it would without us.
         _process.terminated_at = None
         _process.is_dying = _process.is_ending = False
-        _set_handler(signal.SIGTERM, _on_sigterm)
+        _set_handler(_process.fatal_signal, _on_sigterm)
 
 
 def _block_sigterm() -> None:

@@ -89,6 +89,12 @@ ENDINGS = {
         "signal.signal(signal.SIGTERM, signal.SIG_DFL); signal.raise_signal(signal.SIGTERM); print('alive')",
         _TERMINATED,
     ),
+    # The tests may run under `nohup`, which ignores the signal.
+    "sighup": Ending(
+        "signal.signal(signal.SIGHUP, signal.SIG_DFL); run_in_thread(lambda: publish(connect()))\n"
+        "signal.raise_signal(signal.SIGHUP); print('alive')",
+        -signal.SIGHUP,
+    ),
     "own handler": Ending(
         "signal.signal(signal.SIGTERM, lambda *_: sys.exit(5)); publish(connect()); signal.raise_signal(15)", 5
     ),
