@@ -206,3 +206,12 @@ def test_lagging_views_are_named_and_their_cutoff_is_kept(app, monkeypatch):
 
     expect(send("POST", "/memories", {"user": "ann", "text": "Likes tea."}))
     assert len(expect(send("POST", "/forget/preview", request | {"cutoff": refused.json()["cutoff"]}))["items"]) == 1
+
+
+def test_a_user_without_data_is_erased_anyway_if_rejected_events_cannot_be_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(FolderDeployment, "has_rejected_events", lambda *_: asyncio.sleep(0))
+    with open_app(tmp_path) as opened:
+        send = opened.connect("acme")
+        for _ in range(2):
+            assert send("DELETE", "/people/zoe", **{"idempotency-key": "1"}).status_code == 404
+        assert [erasure["kind"] for erasure in expect(send("GET", "/audit/erasures"))["items"]] == ["person"] * 2
