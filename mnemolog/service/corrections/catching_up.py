@@ -8,6 +8,7 @@ stage's ends as a `cutoff`, which the retry sends back. Otherwise, workers with 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import cycle
 from typing import Annotated
 
 from pydantic import Field
@@ -34,11 +35,12 @@ async def wait_for_published(ports: Ports, ctx: Context, cutoff: str | None) -> 
     stage, *numbers = (cutoff or "inbox").split("-")
     ends = [int(number) for number in numbers]
     cutoffs = ports.people.cutoffs
-    if stage == "inbox":
-        if ports.inbox is not None:
-            await _wait_for_routers(ports.inbox, ends)
-        ends = await cutoffs.take(ports.command_ends)
+    if stage == "inbox" and ports.inbox is not None:
+        await _wait_for_routers(ports.inbox, ends)
 
+    # A cutoff from before a restore can lie beyond the end of the log, which the views would never reach.
+    latest = await cutoffs.take(ports.command_ends)
+    ends = list(map(min, latest, cycle(ends))) if stage == "views" else latest
     if not await cutoffs.catch_up(ctx, ends) and (waiting := await cutoffs.count_waiting(ends)):
         raise _explain_lag(waiting, ends, "views")
 

@@ -215,3 +215,8 @@ def test_a_user_without_data_is_erased_anyway_if_rejected_events_cannot_be_read(
         for _ in range(2):
             assert send("DELETE", "/people/zoe", **{"idempotency-key": "1"}).status_code == 404
         assert [erasure["kind"] for erasure in expect(send("GET", "/audit/erasures"))["items"]] == ["person"] * 2
+
+
+def test_a_cutoff_beyond_the_end_of_the_log_does_not_block_a_plan(app):
+    request = {"user": "ann", "containing": "tea", "cutoff": f"views-{10**18}-7"}
+    assert expect(app.connect(uuid.uuid4().hex)("POST", "/forget/preview", request))["items"] == []
