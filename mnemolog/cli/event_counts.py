@@ -24,7 +24,7 @@ def print_counts(settings: Settings, options: argparse.Namespace, filters: Mappi
     with open_existing(settings, options) as memory:
         while request := tally.next_request():
             tally.add(memory.send(request))
-    totals = tally.list_totals() if options.sum is None else tally.finish_sums()
+    totals = tally.finish_counts() if options.sum is None else tally.finish_sums()
     rows = [(*key, total) for key, total in totals.items()]
 
     columns = [*names, "count" if options.sum is None else "sum"]

@@ -71,8 +71,15 @@ class EventTally:
             raise Invalid(message)
         self._after, self._is_finished = page.next, page.next is None
 
-    def list_totals(self) -> dict[Any, Any]:
-        """Return the total of each group, sorted by group. Raises Invalid if a sum overflows."""
+    def finish_counts(self) -> Counter[Any]:
+        """Return the count of each group."""
+        return Counter(self._list_totals())
+
+    def _list_totals(self) -> dict[Any, Any]:
+        """Return the total of each group, sorted by group, and warn of a path that may be a typo. Raises Invalid."""
+        for position, field in enumerate(self._fields):
+            if self._parts and is_path(field) and all(key[position] is None for key in self._parts):
+                _log.warning("none of the matching events has a value at %s; check the path", field)
         keys = sorted(self._parts, key=lambda key: [(value is None, isinstance(value, str), value) for value in key])
         try:
             return {key[0] if self._is_single else key: add_numbers(self._parts[key]) for key in keys}
@@ -81,7 +88,7 @@ class EventTally:
 
     def finish_sums(self) -> Sums:
         """Return the sums, and log a warning if they leave out values or have no number at all, as after a typo."""
-        sums = Sums(self.list_totals())
+        sums = Sums(self._list_totals())
         sums.not_numbers = self._value_counts["not_numbers"]
         if sums.not_numbers:
             _log.warning("the sum of %s leaves out values that are not numbers: %d", self._summed, sums.not_numbers)

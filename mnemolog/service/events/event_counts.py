@@ -101,6 +101,9 @@ class EventCountQuery(EventFilters):
     @field_validator("sum")
     @classmethod
     def _check_sum(cls, path: str | None) -> str | None:
+        if path is not None and "," in path:
+            message = "must be one path; make a request for each sum"
+            raise ValueError(message)
         if path is not None:
             _check_path(path, "a path")
         return path

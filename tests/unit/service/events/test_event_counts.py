@@ -120,7 +120,7 @@ def test_an_event_that_stays_is_counted_once_while_others_change_between_request
         session.delete_event(passing.pop().sequence)
         session.add("new")
     assert len(passing) < 8
-    assert tally.list_totals()["lasting"] == 12
+    assert tally.finish_counts()["lasting"] == 12
 
 
 def test_keys_are_values_for_one_group_and_tuples_for_a_list(folder, memory, user, order):
@@ -163,7 +163,7 @@ def test_local_days_may_begin_within_an_hour(set_zone):
     sums = [{"quarter_hour": f"2026-03-01T18:{minute}:00.000000Z", "count": 1} for minute in ("00", "15", "30")]
     tally = EventTally("day", {})
     tally.add(Page(sums))
-    assert tally.list_totals() == {date(2026, 3, 1): 1, date(2026, 3, 2): 2}
+    assert tally.finish_counts() == {date(2026, 3, 1): 1, date(2026, 3, 2): 2}
 
 
 def test_a_request_returns_partial_sums_with_days_in_utc(call, monkeypatch):
@@ -248,6 +248,7 @@ def test_a_sum_reports_the_values_that_are_not_numbers(memory, user, order, capl
     [
         ("cost", (), "^sum: must be a path that begins with `body.`"),
         ("", (), "^sum: must be a path"),
+        ("body.a,body.b", (), "^sum: must be one path"),
         ("body.items.price", "body.items.sku", "^sum: .*select one item"),
         ("body.huge", (), "too large"),
     ],
@@ -269,3 +270,9 @@ def test_too_many_groups_of_a_path_are_refused_with_advice(memory, user, module,
         memory.count_events(by="body.id", user=user)
     assert len(memory.count_events(by="body.lane", user=user)) == 4
     assert len(memory.count_events(by="session", user=user)) == 8
+
+
+def test_a_group_that_no_event_has_is_reported_as_a_possible_typo(memory, user, order, caplog):
+    order.add_many([{"type": "call", "body": {"tool": "pay"}}, {"type": "note"}])
+    assert memory.count_events(by=["body.tool", "body.tol"], user=user) == {("pay", None): 1, (None, None): 1}
+    assert caplog.messages == ["none of the matching events has a value at body.tol; check the path"]

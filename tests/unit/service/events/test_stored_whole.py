@@ -82,6 +82,16 @@ def test_a_plan_finds_and_erases_the_metadata_of_an_updated_event(memory, user, 
 # ---- attributes ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("key", ["ticket", "metadata.ticket"])
+def test_a_plans_condition_finds_the_metadata_of_every_kind_of_item(memory, user, order, key):
+    for ticket in ("T1", "T2"):
+        order.add("call", metadata={"ticket": ticket})
+        memory.conversation("chat", user=user).add("user", f"About {ticket}.", metadata={"ticket": ticket})
+        memory.add(f"Has filed {ticket}.", user=user, metadata={"ticket": ticket})
+    plan = memory.plan_erasure(user=user, where={key: "T1"})
+    assert sorted(item.kind for item in plan.items) == ["event", "memory", "message"]
+
+
 def test_guarantee_3_each_event_of_a_batch_has_the_first_attempts_attributes(memory, user):
     data = {"user": user, "session": "s", "events": [{"type": "a", "metadata": {"own": 1}}, {"type": "b"}]}
     post(memory, "events.add-many.v1", data, subject="order-Alder", tries=1, odd={"a": [1]}, unset=None)
