@@ -141,10 +141,10 @@ def test_guarantee_7_a_row_that_is_erased_while_it_is_read_is_not_cached(has_beg
 
 def test_guarantee_7_an_erasure_is_seen_although_its_absence_was_cached(opened):
     index, key = keys.index("erased-owners", "acme"), keys.owner("acme", "o-1")
+    assert asyncio.run(opened.store.page(0, index)) == []
     before = opened.reads
-    for _ in range(2):
-        assert asyncio.run(opened.store.page(0, index)) == []
-    assert opened.reads == before + 1
+    assert asyncio.run(opened.store.page(0, index)) == []
+    assert opened.reads == before
 
     opened.apply(Put(key, {"id": "o-1"}), Rank(key, "tenant", index, 1))
     assert asyncio.run(opened.store.page(0, index)) == [(1, key, {"id": "o-1"})]

@@ -56,30 +56,30 @@ def test_the_type_filter_uses_the_type_at_the_time_of_each_change(order):
     order.update(0, type="void")
     order.update(0, body={"step": "after"})
 
-    change_filter = select(event_type="refund")
+    change_filter = select(event_types={"refund"})
     refunds = [fields for _, fields in follow(order, change_filter)]
     assert [fields.get("type") or fields["body"] for fields in refunds] == ["refund", {"step": "during"}, "void"]
     assert [entry["fields"] for entry in read_backwards(open_feed(order.pipeline), change_filter, limit=1)] == refunds[
         ::-1
     ]
-    assert len(follow(order, select(event_type="order.shipped"))) == 12 + 2
+    assert len(follow(order, select(event_types={"order.shipped"}))) == 12 + 2
 
 
 def test_the_type_filter_includes_a_soft_deletion(order):
     order.pipeline.say(delete_event(order.space, order.session, 0))
     deletions = partial(select, frozenset({"event-deleted"}))
-    assert follow(order, deletions(event_type="order.shipped")) == [("event/0", None)]
-    assert follow(order, deletions(event_type="refund")) == []
+    assert follow(order, deletions(event_types={"order.shipped"})) == [("event/0", None)]
+    assert follow(order, deletions(event_types={"refund"})) == []
 
 
 def test_a_follower_gets_each_expired_event_once_whatever_its_filter(order):
     for sequences in (range(5), range(5, 12)):
         order.pipeline.say(expire("session", order.session, order.pipeline.now + 1, sequences=list(sequences)))
 
-    nothing = select(text="nothing", writer="nobody", period=range(1), event_type="none")
+    nothing = select(text="nothing", writer="nobody", period=range(1), event_types={"none"})
     expected = [*(f"event/{sequence}" for sequence in range(12)), order.session]
     assert [subject for subject, _ in follow(order, nothing)] == expected
-    assert read_backwards(open_feed(order.pipeline), select(event_type="order.shipped")) == [], (
+    assert read_backwards(open_feed(order.pipeline), select(event_types={"order.shipped"})) == [], (
         "an erased type was matched"
     )
 

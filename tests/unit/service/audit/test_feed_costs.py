@@ -3,7 +3,6 @@
 import asyncio
 import json
 import random
-from functools import partial
 
 import pytest
 
@@ -20,7 +19,10 @@ from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import add_event, delete_event, erase, expire, update_events
 
 pytestmark = pytest.mark.unit
-of_type = partial(ChangeFilter, "acme", frozenset(), "", None, ACME.period)
+
+
+def of_type(event_type):
+    return ChangeFilter("acme", event_types=frozenset({event_type}))
 
 
 class CountingLog(MemoryLog):
