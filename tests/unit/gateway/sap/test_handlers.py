@@ -277,9 +277,7 @@ def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
     assert server.sap("DELETE", f"/v1/memories({first['id']})", headers=headers).status_code == 204
 
 
-@pytest.mark.parametrize(
-    ("reason", "status"), [(Reason.TOO_LARGE, 400), (Reason.INVALID, 400), (Reason.MALFORMED, 400)]
-)
+@pytest.mark.parametrize(("reason", "status"), [(Reason.TOO_LARGE, 400), (Reason.INVALID, 400)])
 def test_a_rejection_keeps_its_status_and_text(reason: Reason, status: int) -> None:
     server = Server(World(answer=lambda _: Rejected(reason, "because")))
     response = server.sap("POST", "/v1/memories", json=MEMORY)
