@@ -18,6 +18,7 @@ from pydantic_core import to_json
 
 from mnemolog.client import AsyncMemory, Context, Message, NotFound, recall, turns
 from mnemolog.client.model_objects import prepare_message, prepare_reply
+from mnemolog.client.recall import mark_filter
 from mnemolog.client.requests import MOST_AT_ONCE, PAGE
 from mnemolog.domain.chat.refs import REF
 from mnemolog.integrations._look_ups import run_look_ups
@@ -42,6 +43,8 @@ class OpenTurn(TypedDict):
     question: str | None
     given: list[dict[str, Any]]
     """The ids and versions of the recalled items that have reached the model."""
+    where: NotRequired[dict[str, Any]]
+    """The filter that recalled them."""
     message_id: NotRequired[str | None]
     """The question's LangChain message id."""
     earlier_ids: NotRequired[list[str]]
@@ -255,13 +258,15 @@ class TurnWriter:
             return
         given = {"given": self.turn["given"]}
         replies = [reply | given if reply["role"] == "assistant" else reply for reply in replies]
+        where = self.turn.get("where")
         all_texts = {**texts, **self.run.history_texts}
         # If the question has been erased, drop the replies, because they may repeat it.
         with suppress(NotFound), suppress_spent_key():
             for batch in split_batches(replies, MOST_AT_ONCE):
                 key = self._make_key(batch)
+                marked = [mark_filter(reply, where) if "given" in reply else reply for reply in batch]
                 await self._memory.send(
-                    turns.append(batch, all_texts, question=question, idempotency_key=key, **self._address)
+                    turns.append(marked, all_texts, question=question, idempotency_key=key, **self._address)
                 )
 
     def _list_given_texts(self) -> dict[str, str | None]:

@@ -89,11 +89,14 @@ async def limit_wishes(
     if all(sentence.kind != "wish" for sentence in sentences):
         return list(sentences)
 
-    pinned_ids = {row["id"] for row in await stored.list_wishes()}
-    room = WISH_LIMIT - len(pinned_ids)
+    pinned = await stored.list_wishes()
+    pinned_ids = {row["id"] for row in pinned}
+    pinned_texts = {row["content"] for row in pinned}  # Copies of an instruction count once.
+    room = WISH_LIMIT - len(pinned_texts)
     limited = list(sentences)
     for position, (sentence, link) in enumerate(zip(sentences, links, strict=True)):
-        if sentence.kind != "wish" or ("replaces" in link and link["replaces"].id in pinned_ids):
+        is_pinned = sentence.text in pinned_texts or ("replaces" in link and link["replaces"].id in pinned_ids)
+        if sentence.kind != "wish" or is_pinned:
             continue
         room -= 1
         if room < 0:

@@ -14,6 +14,8 @@ EXAMPLES = {
     "a fact stays forgotten after a restore": "a=learned; b=back up; c=ask to forget@a; d=restore backup",
     "a request outlasts expiry, but not its undo": "a=learned; b=ask to forget@a; c=memories expire; d=undo chat@b",
     "a correction outlasts expiry and a move": "a=learned; b=correct@a; c=memories expire; d=move",
+    "an old wording stays outdated after expiry": "a=written; b=ask about@a; c=reword@a; d=memories expire",
+    "a forgotten fact's echo stays hidden": "a=learned; b=ask about@a; c=ask to forget@a; d=delete chat@a",
     "a retired fact stays outdated": "a=learned; b=retire@a; c=month passes",
     "an echo is forgotten with its fact": "a=learned at length; b=ask about@a; c=ask to forget@a",
     "an echo goes with its wish": "a=wished; b=ask about@a; c=ask to forget@a; d=delete chat@c",

@@ -5,9 +5,10 @@ import json
 import pytest
 
 from mnemolog.domain.chat import bookkeeping
+from mnemolog.domain.values.conditions import UNCOPIED
 
 
-@pytest.mark.parametrize(("excess", "keys"), [(0, ["note"]), (1, [])])
+@pytest.mark.parametrize(("excess", "keys"), [(0, ["note"]), (1, [UNCOPIED])])
 def test_a_key_is_copied_up_to_the_limit(excess, keys):
-    text = "x" * (bookkeeping._COPIED_CHARACTERS - len(json.dumps(["note", ""])) + excess)
-    assert list(bookkeeping.select_copied({"note": text}, [bookkeeping.ALL_KEYS])) == keys
+    text = "x" * (100 - len(json.dumps(["note", ""])) + excess)
+    assert list(bookkeeping.fit_copied({"note": text}, [bookkeeping.ALL_KEYS], 100)) == keys

@@ -143,12 +143,11 @@ def test_an_undone_newer_statement_outlasts_the_erasure_of_the_older_one(person)
     assert list_texts(person) == [NEW_HOME]
 
 
-def test_repeats_are_merged_although_their_copied_metadata_differs(person):
-    for number, name in enumerate(("monday", "tuesday")):
-        metadata = {"trace": number, "page": "x" * 5_000, "mnemolog.ref": name}
-        person.conversation(name).add("user", ADDRESS, metadata=metadata)
+def test_repeats_are_merged_although_their_marks_differ(person):
+    for name in ("monday", "tuesday"):
+        person.conversation(name).add("user", ADDRESS, metadata={"project": "alpha", "mnemolog.ref": name})
         person.conversation(name).learn()
-    assert [entry.metadata for entry in person.list()] == [{"trace": 1}]
+    assert [entry.metadata for entry in person.list()] == [{"project": "alpha"}]
 
 
 def test_a_filter_still_excludes_a_memory_after_its_source_has_expired(memory, person, data):
