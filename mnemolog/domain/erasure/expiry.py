@@ -7,6 +7,8 @@ expired id. `Erased` facts stay in the log forever, so a replay rebuilds the sam
 
 from __future__ import annotations
 
+from typing import Literal
+
 from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
 from mnemolog.domain.aggregates.message import MessageErased, message_of
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Delta, Draft, StateReader
@@ -23,8 +25,13 @@ def mark_expired(context: DecisionContext, decision: Decision) -> Decision:
 
 def mark_draft(context: DecisionContext, draft: Draft) -> Draft:
     """Set `expired` on a draft if it removes a memory or message."""
-    if context.rules.marked_expiry and isinstance(draft.payload, _Removal):
-        return Draft(draft.stream, draft.subject, draft.payload.model_copy(update={"expired": True}))
+    return mark_removal(draft, "expired") if context.rules.marked_expiry else draft
+
+
+def mark_removal(draft: Draft, flag: Literal["expired", "keeps_searches"]) -> Draft:
+    """Set a flag on a draft if it removes a memory or message. Other drafts are returned unchanged."""
+    if isinstance(draft.payload, _Removal):
+        return Draft(draft.stream, draft.subject, draft.payload.model_copy(update={flag: True}))
     return draft
 
 

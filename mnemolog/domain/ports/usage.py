@@ -271,12 +271,16 @@ def find_erased_queries(record: FactRecord) -> UsageFilter | None:
     """Return a filter for the usage records whose queries a fact erases, or None if it erases none.
 
     Workers erase old data or finish a caller's erasure, so their facts erase only queries as old as that data.
-    Otherwise, a retention policy would wipe an active user's queries every night.
+    Otherwise, a retention policy would wipe an active user's queries every night. An erasure plan that searched for a
+    text erases the matching queries itself, so its facts erase none.
     """
     if record.value is None or record.headers.get("ce_type") not in _ERASING_TEXTS:
         return None
 
     fact = decode_fact(record, linked=False)
+    if "keeps_searches" in fact.payload.model_fields_set:
+        return None
+
     before = fact.time
     if fact.actor.startswith(WORKERS):
         if isinstance(fact.payload, Erased):

@@ -7,7 +7,7 @@ after a crash still finds it. Nothing is lost, because the session falls back to
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from mnemolog.domain.chat.bookkeeping import COMPACTED
@@ -21,7 +21,11 @@ from mnemolog.service.ports import Ports
 
 
 async def erase_summaries(
-    ports: Ports, ctx: Context, messages: Sequence[MessageRow], memories: Sequence[MemoryRow] = ()
+    ports: Ports,
+    ctx: Context,
+    messages: Sequence[MessageRow],
+    memories: Sequence[MemoryRow] = (),
+    extras: Mapping[str, object] | None = None,
 ) -> None:
     """Erase the summaries that may contain these items.
 
@@ -39,7 +43,7 @@ async def erase_summaries(
         summary_ids |= await _find_summaries(ports, ctx.tenant, Filter(invoker=item["invoker"], given=item["id"]))
 
     targets = [ThingTarget(kind="message", id=identifier, alone=True) for identifier in sorted(summary_ids)]
-    await ports.bus.send_steps(ctx.lift_restriction(), [Erase(target=target) for target in targets])
+    await ports.bus.send_steps(ctx.lift_restriction(), [Erase(target=target) for target in targets], extras)
 
 
 async def _find_summaries(ports: Ports, tenant: str, scope: Filter, after: PageEnd | None = None) -> set[str]:

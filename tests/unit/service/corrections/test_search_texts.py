@@ -1,5 +1,7 @@
 """An erasure plan also removes a secret from the searches that the usage log has recorded."""
 
+from functools import partial
+
 import pytest
 
 from mnemolog import Memory
@@ -62,3 +64,25 @@ def test_a_plan_spares_the_searches_without_its_text(tmp_path, monkeypatch, is_w
             plan.apply()
     assert not find_files(tmp_path, b"zq4821x")
     assert find_files(tmp_path, b"locker code kept1234")
+
+
+@pytest.mark.parametrize("kind", ["memory", "message"])
+@pytest.mark.parametrize(("conditions", "is_kept"), [({"containing": "zq4821x"}, True), ({"where": {"a": 1}}, False)])
+def test_a_plan_with_items_spares_other_searches_if_it_has_a_text(tmp_path, monkeypatch, kind, conditions, is_kept):
+    monkeypatch.setenv("MNEMOLOG_USAGE", "queries")
+    with Memory(tmp_path, model="hashing") as memory:
+        memory.add("The locker has a code.", user="ann")
+        add = partial(memory.add, user="ann")
+        if kind == "message":
+            add = partial(memory.conversation("gym", user="ann").add, "user")
+        add("My code is zq4821x.", metadata={"a": 1})
+        for secret in ("zq4821x", "kept1234"):
+            assert memory.search(f"locker code {secret}", user="ann")
+
+    with Memory(tmp_path, model="hashing") as memory:
+        plan = memory.plan_erasure(user="ann", **conditions)
+        assert [item.kind for item in plan.items] == [kind]
+        plan.apply()
+        memory.sweep()
+    assert not find_files(tmp_path, b"zq4821x")
+    assert bool(find_files(tmp_path, b"locker code kept1234")) == is_kept
