@@ -136,9 +136,9 @@ def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
 
 
 def _compile_all(clues: Iterable[_Clue]) -> Prefilter:
-    """Return a function that tests all clues.
+    """Return a function that checks whether a row's JSON text contains all the clues.
 
-    Most rows fail the first clue, so it is tested separately. Using a generator for it would double the cost.
+    Most rows lack the first clue, so it is checked outside `all()`, whose generator would double the cost.
     """
     first, *others = map(_compile, clues)
 

@@ -18,7 +18,10 @@ FOLDERS = "folders"
 FOLDER_LABEL = "folder_label"
 """The metadata key for a unit's folder prefix. A page keeps its prefix if it is later imported alone."""
 FORM, BY_SECTION = "form", 3
-"""The metadata key for how a page was split, and its value. See `earlier_forms.py` for memories without that value."""
+"""`FORM` is the metadata key that records how a page was split into memories, and `BY_SECTION` is its current value.
+
+`earlier_forms.py` handles memories that have an older value, or none.
+"""
 _KEY_PREFIX = "notes/"
 _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", ORIGIN, FOLDERS, FORM)}
 """Maps field names in a memory's history to the metadata keys that `_recover_origin` restores."""

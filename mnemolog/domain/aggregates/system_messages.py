@@ -22,7 +22,10 @@ from mnemolog.domain.values.times import DAY
 def place(
     reader: StateReader, context: DecisionContext, group: str, ids: Sequence[str], is_visible: Callable[[str], object]
 ) -> dict[int, list[Json]]:
-    """Return the `system` field of each new message that gets one, by the index of its id in `ids`."""
+    """Assign a turn's system messages to its new messages, whose ids are `ids`.
+
+    The result maps a position in `ids` to that message's `system` field. Messages without such a field are omitted.
+    """
     placed: dict[int, list[Json]] = {}
     new_copies: dict[bytes, str] = {}
     for number, sent in enumerate(context.extras.system if context.extras else ()):

@@ -167,7 +167,9 @@ class BatchReader:
         erased_below = await erased_owners(self._store, [partition], tenant)  # first; see its docstring
         row_keys = [list_row_keys(tenant, record.headers) for record in records]
         wanted = row_keys
-        if not change_filter.for_copy:  # Only the entry's `meaning`, which copies lack, needs one more row.
+        # An entry's `meaning` depends on whether its item awaits erasure, which takes one more row to find out.
+        # Entries requested with `for_copy` have no `meaning`, so they skip that row.
+        if not change_filter.for_copy:
             wanted = [
                 (*own, *name_deletion_rows(record.headers)) for own, record in zip(row_keys, records, strict=True)
             ]

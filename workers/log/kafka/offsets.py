@@ -138,7 +138,7 @@ class _Votes:
         ]
 
     def list_followers(self) -> list[int]:
-        """Return the followers of the undecided partitions."""
+        """Return the brokers that hold follower replicas of the partitions whose leader is not yet confirmed."""
         followers = (broker for tp in self.undecided for broker in self._replicas[tp] if broker != self.leaders[tp])
         return list(dict.fromkeys(followers))
 

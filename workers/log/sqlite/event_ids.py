@@ -24,7 +24,10 @@ CREATE TABLE IF NOT EXISTS rejected_events (command INTEGER PRIMARY KEY, tenant 
 
 
 def write(database: sqlite3.Connection, transaction: Transaction, named: Mapping[int, CommandRecord], now: int) -> None:
-    """Store the ids of a transaction's rejected commands, and apply its erasures. `named` has commands by offset."""
+    """Store the event ids of a transaction's rejected commands, and delete the ids of any user or tenant it erases.
+
+    `named` maps log offsets to the commands that have an event id.
+    """
     for outcome in map(decode_outcome, filter(is_rejection, transaction.outcomes if named else ())):
         if outcome.source and (record := named.get(outcome.source.offset)):
             tenant, user = record.headers.get("tenant", ""), find_user(record)
@@ -55,7 +58,7 @@ def _erase(database: sqlite3.Connection, tenant: str, user: str | None) -> None:
 
 
 def expire(database: sqlite3.Connection, first: int, last: int) -> None:
-    """Delete the ids that were not stored between two times (µs)."""
+    """Delete every id whose storage time is before `first` or after `last` (both in µs)."""
     if database.execute("DELETE FROM rejected_events WHERE time NOT BETWEEN ? AND ?", (first, last)).rowcount:
         database.execute(sqlite_scrub.ERASED)
 

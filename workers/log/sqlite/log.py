@@ -69,9 +69,9 @@ FORMAT = 7
 
 Format 2 added packed rows. Format 3 added word blocks, which older releases would miss in an erasure. Format 4 packs
 the ids of the memories and messages in an answer's prompt. Format 5 added verdicts on messages, without which older
-releases would recall what a user asked to forget. Format 6 added the salts and fingerprints that continue the numbers
-of reused names. Format 7 added events' metadata, attributes and system messages, which an older release would miss in
-an erasure by text.
+releases would recall what a user asked to forget. Format 6 added salts and fingerprints, so that numbering continues
+when a session name or memory key is reused. Format 7 added events' metadata, attributes and system messages, which an
+older release would miss in an erasure by text.
 
 The format is written when a command is appended or a sequencer takes over. Opening a folder therefore upgrades it, even
 for a search, which may store blocks. Tools that read without a sequencer, such as backups, leave it unchanged.

@@ -151,7 +151,8 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
     """Pair tool calls with their results in the same reply. Calls that the provider runs are skipped."""
     own_calls: list[Item] = []
     results: dict[int, Item] = {}  # by the call's index in `own_calls`
-    waiting: dict[str, deque[int]] = defaultdict(deque)  # by key, the indexes of the calls without a result
+    # Maps each key from `get_key` to the indexes of the calls that are still waiting for a result.
+    waiting: dict[str, deque[int]] = defaultdict(deque)
 
     for item in items:
         places = waiting[get_key(item)]
