@@ -1,4 +1,7 @@
-"""Read the marks that record how many numbers a session name or memory key has used (see `numbering.py`)."""
+"""Look up how many sequence ids a session name has used, or how many versions a memory key has used.
+
+This count is called the name's *mark*. See `numbering.py` for how it is maintained.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,12 @@ from mnemolog.domain.aggregates.state import DecisionContext, SessionState, Stat
 
 
 def hash_mark(reader: StateReader, slot: int, fingerprint: str) -> bytes:
-    """Return the state key of a name's mark."""
+    """Return the state key that holds the mark of the session name or memory key with this fingerprint."""
     return reader.hash("mark", str(slot), fingerprint)
 
 
 def read_mark(reader: StateReader, slot: int, fingerprint: str) -> int:
-    """Return how many numbers a name has used."""
+    """Return how many sequence ids or versions the session name or memory key with this fingerprint has used."""
     return int(reader.key(hash_mark(reader, slot, fingerprint)) or 0)
 
 

@@ -1,11 +1,13 @@
 """Store a published turn's system messages with its other messages, for audits.
 
-1. They go into the `system` field of the next message, or of the last one with `after` set. They never become messages,
-   because a stored `SYSTEM` message is an instruction in later prompts.
-2. A text is stored once per conversation and UTC day, and a repeat has only the `id` of that copy. The day limits how
-   long retention can leave a repeat without its text. If the copy is erased, the next turn stores the text again.
-3. An id names the message that holds the text, and is not derived from the text, because repeats outlast its erasure.
-   An import keeps the ids unchanged, so readers must treat them as opaque.
+1. A system message is stored in the `system` field of the message that follows it. If none follows, it is stored with
+   the turn's last message, and has `after` set. It never becomes a message of its own, because a stored `SYSTEM`
+   message would be an instruction in later prompts.
+2. Each text is stored once per conversation and UTC day. Later entries with the same text have only the `id` of that
+   copy. Retention can delete the copy before those entries, and a new copy each day limits how long they are left
+   without a text. If the copy is erased, the next turn stores the text again.
+3. An id identifies the message that holds the text. It is not derived from the text, because the entries that refer to
+   it remain after the text is erased. An import keeps the ids unchanged, so readers must treat them as opaque.
 """
 
 from __future__ import annotations
@@ -36,14 +38,19 @@ def place(
         if key in new_copies or (stored and is_visible(stored.partition("/")[0])):
             del entry["text"]
             entry["id"] = stored or new_copies[key]
-        elif not stored:  # A copy that is being erased still has the key, so this one gets no id.
+        elif not stored:
+            # Only assign an id if the key is free. While a copy that is being erased still has the key, the text is
+            # stored without an id.
             entry["id"] = new_copies[key] = f"{ids[nth]}/{number}"
         placed.setdefault(nth, []).append(entry)
     return placed
 
 
 def index(reader: StateReader, fact: Fact, message: str, system: Sequence[Json], delta: Delta) -> None:
-    """Record the texts that a new message holds for later turns. An imported message holds none for them."""
+    """Index the system texts that are stored with a new message, so that later turns can refer to them by id.
+
+    The texts of an imported message are not indexed.
+    """
     copies = {
         _hash_text(reader, fact.stream, fact.time, entry["text"]): entry["id"]
         for entry in system
@@ -55,7 +62,7 @@ def index(reader: StateReader, fact: Fact, message: str, system: Sequence[Json],
 
 
 def unindex(reader: StateReader, message: str, delta: Delta) -> None:
-    """Forget the texts that an erased message held."""
+    """Remove an erased message's system texts from the index, so that later turns no longer refer to them."""
     holder = _hash_holder(reader, message)
     if listed := reader.key(holder):
         delta.keys.update(dict.fromkeys([holder, *map(bytes.fromhex, listed.split())]))

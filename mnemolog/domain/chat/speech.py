@@ -75,7 +75,10 @@ def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
 
 
 def strip_recalled(text: str) -> str:
-    """Remove recalled context and rules from instructions. A mention such as "<recalled> and </recalled>" stays."""
+    """Remove the blocks of recalled context and user rules from a model's instructions.
+
+    Text that merely mentions the tags, such as "<recalled> and </recalled>", is kept.
+    """
     if "<" not in text:
         return text
     stripped = _RECALLED.sub(lambda block: "" if "\n" in block[0] or "note=" in block[0] else block[0], text)

@@ -37,7 +37,11 @@ _PLACES: dict[_Place, tuple[dict[str, _Place], _Place]] = {
     "caller's": ({}, "caller's"),
     "model's": ({}, "model's"),
 }
-"""Says where a parser is in a document: for each place, which place certain keys lead to, and where all others lead."""
+"""A state machine that tracks whether a value in a request came from the caller or from a model.
+
+Each place maps to a pair: the places that particular keys lead to, and the place that every other key leads to. For
+example, `body` in a request leads to the caller's data, and `arguments` leads to the model's.
+"""
 
 
 class _Inexact(str):
@@ -95,7 +99,7 @@ def _mark_inexact(text: str) -> float | _Inexact:
 
 
 def _settle(value: Any, place: _Place) -> Any:
-    """Turn the inexact numbers into strings. Raises InexactNumber unless they came from a model or a tool."""
+    """Turn inexact numbers from a model or a tool into strings. Raises InexactNumber for any other inexact number."""
     if isinstance(value, list):
         return [_settle(item, place) for item in value]
     if isinstance(value, dict):

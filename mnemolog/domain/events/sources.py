@@ -31,7 +31,11 @@ def ignores_source(command: Command) -> bool:
 
 
 def hash_source(actor: str, source: str) -> str:
-    """Return the value of the header `codec.SOURCE_HASH`, or "" for our own publishers, which match every source."""
+    """Return the value of the `codec.SOURCE_HASH` header for an event from this source.
+
+    The result is "" if the event has no source or comes from one of our own publishers. An empty hash matches every
+    source.
+    """
     return (
         ""
         if source in {"", OWN_SOURCE}

@@ -1,4 +1,4 @@
-"""Prepare a published turn's system messages for its command's extras. They must never get the turn rejected."""
+"""Clean and truncate a published turn's system messages, so that they never cause the turn to be rejected."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ _ENTRY_BYTES = 200  # space reserved for an entry's role and id, or for the noti
 
 
 def prepare_system(sent: Sequence[Json], parts: Sequence[Part]) -> list[Json]:
-    """Return system messages without recalled context, and truncated like tool results if they are too large.
+    """Remove recalled context from system messages, and truncate those that are too large, as for tool results.
 
-    The context is a copy of stored data, which an erasure of that data would not reach.
+    Recalled context is a copy of stored data. If we stored it here, erasing the original would leave the copy behind.
     """
     entries = [_clean({**entry, "text": format_result(entry.get("text", ""))}) for entry in sent]
     entries = [entry for entry in entries if entry["text"].strip(NO_WORDS) or entry.keys() - {"role", "text", "before"}]
@@ -39,7 +39,7 @@ def prepare_system(sent: Sequence[Json], parts: Sequence[Part]) -> list[Json]:
 
 
 def _clean(value: Any, depth: int = 0) -> Any:
-    """Remove recalled context from all strings in a value, and turn its deepest parts into text."""
+    """Remove recalled context from all strings in a value, and convert anything at `_MAX_DEPTH` to text."""
     if isinstance(value, dict | list) and depth >= _MAX_DEPTH:
         value = format_result(value)
     if isinstance(value, dict):

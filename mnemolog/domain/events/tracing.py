@@ -164,7 +164,7 @@ def _make_trace(record: CommandRecord, time: int, attributes: list[Any], data: o
 
 
 def _list_owners(data: object) -> frozenset[str]:
-    """Return the user of a plain event's data, or else the user and ids in a command's target."""
+    """Return the user that a plain event's data names, or the user and ids in the target of a command's data."""
     if not isinstance(data, dict):
         return frozenset()
     target = data.get("target")

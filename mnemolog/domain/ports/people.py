@@ -72,7 +72,11 @@ class CredentialOf(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """A legal hold: its first reason, when it was placed (µs), and the reasons of all holds since then."""
+    """A summary of the legal holds on a person.
+
+    `created` is when the first hold was placed (µs). `reasons` lists the distinct reasons of all the holds, and
+    `reason` is the first of them.
+    """
 
     reason: str | None
     created: int

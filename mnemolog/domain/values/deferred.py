@@ -13,9 +13,9 @@ from typing import Any, get_args
 from pydantic import BaseModel, ConfigDict
 
 _in_progress: set[type[DeferredModel]] = set()
-"""The models whose nested models are being built. A model may contain itself."""
+"""The models whose nested models are being built. This prevents endless recursion if a model contains itself."""
 _BUILDING = threading.RLock()
-# Hold the lock while forking, so that the child never inherits it from another thread.
+# Take the lock before forking. If another thread held it during the fork, it would stay locked in the child forever.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_BUILDING.acquire, after_in_parent=_BUILDING.release, after_in_child=_BUILDING.release)
 
@@ -27,11 +27,14 @@ class DeferredModel(BaseModel):
 
     @classmethod
     def model_rebuild(cls, **options: Any) -> bool | None:
-        """Build the schema under a lock: pydantic's build is not thread-safe, and each open folder has a thread."""
+        """Build the schema under a lock.
+
+        pydantic's build is not thread-safe, and each open data folder uses the models from a thread of its own.
+        """
         with _BUILDING:
             if not cls.__pydantic_complete__:
-                # Validation creates instances of nested models without building their classes. pydantic would then
-                # fail to serialize such an instance wherever its type is not declared.
+                # Build the nested models first. Validation creates instances of them without building their classes,
+                # and pydantic would then fail to serialize such an instance wherever its type is not declared.
                 _in_progress.add(cls)
                 try:
                     for field in cls.__pydantic_fields__.values():

@@ -54,7 +54,10 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _find_origin(record: FactRecord) -> tuple[str, ...]:
-    """Return the arguments of `_name_lists`, which consecutive facts often share. A tombstone has no headers."""
+    """Return the arguments that `_name_lists` needs for a record. Consecutive facts often have the same ones.
+
+    For a tombstone, only the stream is returned, because it has no headers.
+    """
     stream, headers = record.key.rpartition("@")[0], record.headers
     return (stream,) if record.value is None else (stream, headers["slot"], headers["actor"], headers["ce_type"])
 

@@ -8,7 +8,7 @@ from decimal import ROUND_HALF_DOWN, ROUND_HALF_UP, Context, Decimal
 _SAFE_CHARACTERS = 16
 """A decimal of up to this many characters needs no check, because a double reproduces any 15 digits."""
 _MOST_DIGITS = 767
-"""No double has more significant digits."""
+"""The maximum number of significant digits in the exact decimal value of a double."""
 
 
 class InexactNumber(ValueError):

@@ -76,6 +76,9 @@ class Path:
                 yield value, arrived, passing
 
     def _select_items(self, node: list[Any], arrived: int) -> dict[int, int]:
-        """Return, for each item of a list, the readings that select it by number. Only the outer list is numbered."""
+        """Map the positions in a list that the path selects by number to the readings that continue there.
+
+        In a list of lists, a number selects an item of the outer list only.
+        """
         positions = range(min(len(node), self._positions) if arrived else 0)
         return {at: taken << 1 for at in positions if (taken := arrived & self._by_position.get(at, 0))}

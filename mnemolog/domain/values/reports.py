@@ -6,7 +6,10 @@ import math
 from collections.abc import Sequence
 
 MOST_GROUPS = 10_000
-"""The most groups in a report by a path. A path to an id would otherwise give every event a group of its own."""
+"""The maximum number of groups in a report that is grouped by a path.
+
+Without a limit, a path that leads to an id would give every event a group of its own.
+"""
 TOO_MANY_GROUPS = (
     f"gives more than {MOST_GROUPS:,} groups; choose a path with fewer different values, or select fewer events with"
     " since, type or where"

@@ -57,7 +57,7 @@ class Topic:
 
 
 def find_lossy_settings(kept_by: Mapping[str, str], actual: Mapping[str, str]) -> dict[str, str]:
-    """Return the entries of `kept_by` that a topic's settings violate. Unknown settings are not judged."""
+    """Return the entries of `kept_by` that a topic's settings violate. Settings missing from `actual` are skipped."""
     return {name: safe for name, safe in kept_by.items() if name in actual and not _is_safe(name, actual[name], safe)}
 
 
