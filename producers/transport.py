@@ -33,7 +33,10 @@ class Transport(Protocol):
 
 
 def hurry(transport: Transport) -> None:
-    """Make a transport send its buffer now. Transports that hold commands back for long implement `hurry`."""
+    """Make a transport send its buffered commands now.
+
+    This does nothing unless the transport has a `hurry` method, which it needs only if it can delay commands for long.
+    """
     if method := getattr(transport, "hurry", None):
         method()
 

@@ -28,7 +28,7 @@ from mnemolog.domain.values.paths import Scalar, is_position
 Prefilter = Callable[[bytes], bool]
 """Returns False for a stored row that cannot match."""
 _MOST_VALUES = 16
-"""Parsing a row is faster than searching it for more values than this."""
+"""The maximum number of values to search a row's text for. With more, it is faster to parse the row."""
 _ESCAPABLE = re.compile(r'["/\\\x00-\x1f]')  # everything that has a short escape in RFC 8259, such as \" or \n
 _NUMBER_OR_LIST = rb"(?=(-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\[))"  # the "-1.5e+20" or the "[" after a key
 
@@ -88,7 +88,7 @@ def _list_clues(condition: Condition, fields: Collection[str] | None) -> list[_C
 
 def _list_comparison_clues(test: Comparison, *, has_stored_key: bool) -> list[_Clue]:
     """Return a comparison's clues, the most selective first."""
-    if test.how == "$nin" or None in test.values:  # These can match without the key.
+    if test.how == "$nin" or None in test.values:  # These also match a document that lacks the key.
         return []
 
     name = _encode_last_step(test.key) if has_stored_key else None

@@ -1,7 +1,8 @@
 """Scan several indexes in merged order without decoding their rows, skipping those that a prefilter rejects.
 
-1. The last entry of each step is always returned, so that the caller can continue after it. If the prefilter rejected
-   that entry, it has no row. Its size includes all rejected rows, so that the caller can count the work.
+1. Each index is read in steps. The last entry of a step is always returned, so that the caller can continue after it.
+   If the prefilter rejected that entry, its row is None. Its size includes all the rows that were rejected in the step,
+   so that the caller knows how many bytes were read.
 2. The steps of all indexes share one limit in bytes, but each step returns at least one row.
 """
 
@@ -20,7 +21,10 @@ from mnemolog.projections.scans import evaluate_in_turn
 
 _STEP_BYTES = 256 << 10
 _ALL_STEPS_BYTES = 4 << 20
-"""The bytes that all steps may read together. This is divided by the number of comparisons in the condition."""
+"""The maximum number of bytes to read in one step of all indexes together.
+
+It is divided by the number of comparisons in the condition, since each comparison adds work per byte.
+"""
 _BATCH_BYTES = 1 << 20
 _PREFILTER_SPEEDUP = 16
 """A conservative estimate of how much faster a prefilter is than evaluating the condition on the same bytes."""
@@ -94,7 +98,11 @@ class RowScan:
 
 
 def _apply_prefilter(prefilter: Prefilter, rows: Sequence[StoredEntry], size: int) -> list[ScannedRow]:
-    """Drop a step's rejected rows, but keep its last entry, which accounts for the rest of the `size` bytes."""
+    """Drop the rows that the prefilter rejects from a step of `size` bytes.
+
+    The last entry is always kept, though without its row if it is rejected. The bytes of the dropped rows are added to
+    that entry's size, so that the sizes still add up to `size`.
+    """
     *earlier, (last_score, last_key, last) = rows
     kept: list[ScannedRow] = [(score, key, stored, len(stored)) for score, key, stored in earlier if prefilter(stored)]
     return [*kept, (last_score, last_key, last if prefilter(last) else None, size - sum(entry[3] for entry in kept))]

@@ -26,7 +26,10 @@ _turns: WeakValueDictionary[tuple[asyncio.AbstractEventLoop, str], asyncio.Lock]
 
 
 def take_turn(where: Condition | None) -> AbstractAsyncContextManager[Any]:
-    """Wait until no other scan by the condition's tenant is running. Calls must not be nested."""
+    """Return the lock that lets the condition's tenant run only one scan at a time. It is not reentrant.
+
+    If there is no condition, or it has no tenant, the result is a context manager that does nothing.
+    """
     if where is None or where.tenant is None:
         return nullcontext()
     return _turns.setdefault((asyncio.get_running_loop(), where.tenant), asyncio.Lock())

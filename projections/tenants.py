@@ -23,7 +23,10 @@ class KnownTenants(NamedTuple):
 
 
 async def find_tenants(store: Store, partitions: int) -> KnownTenants:
-    """Return the tenants in the views. A subscriber counts as its provider. Raises Unavailable."""
+    """Return the tenants in the views. Raises Unavailable.
+
+    A subscriber, whose name has the form `provider/subscriber`, is reported under its provider's name.
+    """
 
     async def find(kinds: tuple[str, ...]) -> set[str]:
         scans = (_scan(store, partition, kind) for partition, kind in product(range(partitions), kinds))
@@ -33,12 +36,13 @@ async def find_tenants(store: Store, partitions: int) -> KnownTenants:
 
 
 async def _scan(store: Store, partition: int, kind: str) -> list[str]:
-    """Return the tenants that have an index of one kind, with one read for each, however many users they have."""
+    """Return the tenants that have an index of this kind. This takes one read per tenant, however many users it has."""
     tenants: list[str] = []
     after = ""
     while names := await store.names(partition, keys.prefix(kind), after=after, limit=1):
         (_, tenant, *_), _ = json.JSONDecoder().raw_decode(names[0][0])  # A user's name may follow the JSON list.
         tenants.append(tenant)
-        # `["memories","acme"]` sorts after all the longer names of that tenant, because "]" sorts after ",".
+        # Skip the tenant's other indexes. `["memories","acme"]` sorts after all the longer names of that tenant,
+        # because "]" sorts after ",".
         after = keys.index(kind, tenant)
     return tenants

@@ -46,7 +46,7 @@ class EndpointWatch:
             timer.cancel()
 
     def _record_fault(self, reason: str) -> None:
-        with suppress(Unavailable):  # The name is unknown until the model has loaded.
+        with suppress(Unavailable):  # `model` raises until the model has loaded.
             if self._embedder.model.startswith(API_PREFIX):
                 if not self.fault:
                     _log.warning("searches can only use keywords, because %s", reason)

@@ -61,11 +61,11 @@ class _KvrocksRun(NamedTuple):
     command_count: int
 
     def continues(self, earlier: _KvrocksRun) -> bool:
-        """Return whether this is the same run as an earlier reading.
+        """Return whether this reading and an earlier one come from the same server process.
 
-        Two containers can share both their process id and their start time, so the best evidence is a connection that
-        the server still has, from any process. Without that list, it must have started at the same time, and must not
-        have counted fewer commands.
+        Two containers can share both their process id and their start time. The best evidence is therefore a client
+        connection, from any process, that appears in both readings. If CLIENT LIST is not allowed, we require the same
+        start time, and a command count that has not decreased.
         """
         if self.clients or earlier.clients:
             return not self.clients.isdisjoint(earlier.clients)
@@ -89,8 +89,9 @@ class IdentityReader:
         before = self._kvrocks_run
         run = await _read_kvrocks_run(connection)
         if latest := self._kvrocks_run:
-            # Replies to connections that open together arrive in any order, so only a count from before this request
-            # is sure to be lower.
+            # When several connections open at once, their replies arrive in any order, so `latest` may be newer than
+            # `run`. Compare with a command count from before this request, which is sure to be lower unless the server
+            # has changed.
             least_count = min(latest.command_count, before.command_count if before else 0)
             self._kvrocks_runs += not run.continues(latest._replace(command_count=least_count))
         self._kvrocks_run = run

@@ -43,9 +43,10 @@ class RedisTransport:
     """Sends requests to Redis and translates its errors."""
 
     def __init__(self, client: Client, timeout: float = TIMEOUT_SECONDS, *, confirms_server: bool = False) -> None:
-        """`timeout` is the timeout for Redis' answers, in seconds.
+        """Use the connections of `client`, and wait up to `timeout` seconds for Redis to answer.
 
-        With `confirms_server`, an exchange fails like a lost connection if the server was demoted or replaced since.
+        With `confirms_server`, an exchange fails like a lost connection if the server has been demoted or replaced
+        since the connection was opened.
         """
         self._client = client
         self._confirms_server = confirms_server

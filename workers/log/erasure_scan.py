@@ -63,7 +63,7 @@ class ErasureScan:
         self._scanned[partition] = range(start, end)
 
     async def _find_offset(self, partition: int, low: int, high: int, time: int) -> int:
-        """Return an offset that is at most a page before the first command from `time` on."""
+        """Find an offset at most one page before the first command written at or after `time`, by binary search."""
         while high - low > _PAGE_RECORDS:
             middle = (low + high) // 2
             if any(record.time < time for record in await self._log.commands(partition, middle, 1)):

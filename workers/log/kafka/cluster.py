@@ -144,7 +144,7 @@ class Cluster:
         return self.create_client(AIOKafkaAdminClient)
 
     def create_client(self, kind: type[_AnyClient], answer_ms: int | None = None, **settings: Any) -> _AnyClient:
-        """Return a client that follows the real leaders. `answer_ms` is its timeout per request."""
+        """Create a client that avoids brokers that have been replaced. `answer_ms` is its timeout per request."""
         shared = {"bootstrap_servers": self.known, "client_id": self.client_id, "connections_max_idle_ms": _IDLE_MS}
         client = kind(**{**shared, **settings, **self.options})
         Client.adopt(client, self.brokers, answer_ms or _REQUEST_TIMEOUT_MS)

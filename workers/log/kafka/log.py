@@ -115,7 +115,10 @@ class KafkaLog:
             await self._readers.pop(reader_key).close()
 
     def reset_reads(self) -> None:
-        """Forget all fetched records and known ends, so that reads behave as in a new log that is already connected."""
+        """Discard all prefetched records and cached end offsets, but keep the connections.
+
+        The next reads then behave as they would on a new `KafkaLog`.
+        """
         self._ends.clear()
         for reader in self._readers.values():
             reader.reset()
@@ -371,8 +374,9 @@ class KafkaLog:
     def _replace_end(self, topic: str, partition: int, previous: int | None, end: int) -> None:
         """Record a confirmed end offset, which later reads must reach.
 
-        It replaces `previous` even if it is lower, as after a loss of records, but never lowers an end that was
-        recorded in the meantime.
+        `previous` is the end that was cached when the lookup began. If it is still cached, `end` replaces it even if
+        `end` is lower, as it is after Kafka has lost records. If another end was recorded in the meantime, the higher
+        of the two is kept.
         """
         current = self._ends.get((topic, partition))
         self._ends[topic, partition] = end if current == previous else max(end, current or 0)

@@ -126,7 +126,7 @@ class _Votes:
         """Each topic's `min.insync.replicas`, which is only fetched if too few replicas respond to form a majority."""
         self._replicas = {tp: describe_partition(view, tp).replicas for tp in leaders}
         self.in_sync = {broker for tp in leaders for broker in describe_partition(view, tp).isr}
-        """The brokers that the client believes to be in sync for one of the partitions."""
+        """The brokers that the client believes to be in sync for at least one of the partitions."""
 
     @property
     def undecided(self) -> list[TopicPartition]:
@@ -143,7 +143,7 @@ class _Votes:
         return list(dict.fromkeys(followers))
 
     def list_voters(self) -> list[int]:
-        """Return the brokers whose views may decide a partition: first its leader, and then its followers."""
+        """Return the brokers whose answers could confirm an undecided partition's leader: leaders, then followers."""
         return list(dict.fromkeys([*(self.leaders[tp] for tp in self.undecided), *self.list_followers()]))
 
     def find_missing_minimum(self) -> TopicPartition | None:
@@ -203,7 +203,9 @@ class _Votes:
 
 
 async def _confirm(client: Client, votes: _Votes) -> bool:
-    """Return whether all leaders meet rule 1 or rule 2. If not, let the process know of any replaced broker.
+    """Ask the replicas, and return whether they confirm every leader in one of the two ways that the module lists.
+
+    If they do not, any replaced broker is reported to the rest of the process.
 
     1. Ask all followers, except those that were silent recently, and give them time to object.
     2. While a partition is undecided, ask its leader and then the silent followers, one at a time.

@@ -15,9 +15,10 @@ _Offsets = dict[TopicPartition, int]
 
 
 async def tail_topic(cluster: Cluster, topic: str, last: int | None) -> AsyncGenerator[list[ConsumerRecord] | None]:
-    """Yield the stored records, then None, and then new ones as they come. Raises Unavailable.
+    """Yield lists of a topic's existing records, then None, and then new records as they arrive. Raises Unavailable.
 
-    The `last` newest records come in one list, oldest first. Without `last`, all come in pages of one partition each.
+    With `last`, only that many of the newest existing records are yielded, in a single list, oldest first. Otherwise
+    all existing records are yielded in pages, each from a single partition.
     """
     consumer = cluster.consumer()
     try:

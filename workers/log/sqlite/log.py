@@ -191,7 +191,9 @@ class SqliteLog:
         if frozen:
             self._durable = self._quick = connect_frozen(path)
         else:
-            with suppress(OSError):  # SQLite would make the file readable by all. Its side files inherit this mode.
+            # Create the file ourselves, because SQLite would make it readable by all users. SQLite's `-wal` and `-shm`
+            # files inherit its permissions.
+            with suppress(OSError):
                 path.touch(0o600, exist_ok=False)
             with ExitStack() as on_failure:
                 self._durable = on_failure.enter_context(closing(connect(path, durable=True)))

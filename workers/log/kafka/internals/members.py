@@ -52,20 +52,22 @@ def get_broker_error(producer: AIOKafkaProducer) -> BaseException | None:
 
 
 async def force_close(client: KafkaClient, seconds: float) -> None:
-    """Cancel a client's tasks and close its connections. Its own `stop` would give up at the first failure.
+    """Cancel a client's tasks and close its connections, ignoring any errors.
 
-    `seconds` is the timeout for each of the client's parts.
+    The client's own `stop` would give up at the first failure. `seconds` is the timeout for closing each component,
+    such as the sender or the fetcher.
     """
     parts = []
     if isinstance(client, AIOKafkaProducer):
         silence_client(client.client)
-        client._message_accumulator.fail_all(KafkaError("given up"))  # The client does the same after an error.
+        # Fail all pending batches, as aiokafka itself does after an error in the sender.
+        client._message_accumulator.fail_all(KafkaError("given up"))
         for batch in chain.from_iterable(client._message_accumulator._batches.values()):
             batch._drain_waiter.exception()  # Retrieve the exception, so that asyncio does not log it.
-        parts.append(client._sender)  # `stop` would only close it after sending everything.
+        parts.append(client._sender)  # Close the sender directly, because `stop` would first try to send everything.
     elif isinstance(client, AIOKafkaConsumer) and (fetcher := client._fetcher):
         coordinator = getattr(client._coordinator, "__dict__", {})  # Each kind of coordinator has different tasks.
-        for task in (*coordinator.values(), *fetcher._pending_tasks):  # These tasks would connect again.
+        for task in (*coordinator.values(), *fetcher._pending_tasks):  # Left running, these tasks would reconnect.
             if isinstance(task, asyncio.Task):
                 task.cancel()
         parts.append(fetcher)
