@@ -1,4 +1,4 @@
-"""Beside the last release, no call is rejected or doubled, and only the sequencers switch on what is new (ADR 0094)."""
+"""Beside the last release, no call is rejected or doubled, and only the sequencers switch on what is new."""
 
 import json
 

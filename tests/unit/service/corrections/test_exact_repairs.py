@@ -94,6 +94,18 @@ def test_the_limit_counts_only_matches_and_the_shell_takes_the_filters(tmp_path,
         assert [event.body["sum"] for event in memory.events()] == [0, 1, 2, 3]
 
 
+def test_the_preview_prints_a_duration_as_a_fixed_time(tmp_path, capsys):
+    with Memory(tmp_path, actor="shop") as memory:
+        memory.session("run", user="ann").add("paid", {"sum": 1})
+        command = ["undo", "--type", "paid", "--data", str(tmp_path)]
+        assert main([*command, "--since", "2h"]) == 0
+        printed = capsys.readouterr().out.rpartition("with: ")[2].split()
+        assert printed[0] == "--since"
+        assert datetime.fromisoformat(printed[1]) < memory.events()[0].created
+        assert main([*command, *printed]) == 0
+        assert not memory.events()
+
+
 def test_an_undo_without_filters_keeps_its_id(app):
     plan = expect(app.connect("acme")("POST", "/undo/preview", {"writer": "shop", "until": "2020-01-01T00:00:00Z"}))
     request = {"writer": "shop", "conversation": None, "since": None, "until": plan["until"]}
