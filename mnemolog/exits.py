@@ -1,14 +1,19 @@
 """Let publishers finish before the process ends, however it ends.
 
-1. A normal exit finishes twice: among the exit handlers, while `logging` still works, and again after the last of them.
+To *finish* is to send the buffered commands, and to log any that were not stored.
+
+1. On a normal exit, we finish twice: once in an `atexit` handler, while `logging` still works, and again after the last
+   handler has run.
 2. `os._exit` runs no exit handlers, so it is wrapped. RQ, Celery and `multiprocessing` end their children with it.
-3. Our SIGTERM handler stands in for the default action: it finishes, and then dies of the signal. Programs see it as
-   `SIG_DFL`, and get it back by setting `SIG_DFL`, as uvicorn does just before it raises the signal again. SIGHUP,
-   which a closed terminal sends, is treated in the same way, and everything said of SIGTERM below applies to it too.
+3. Our SIGTERM handler replaces the default action: it finishes, and then lets the signal kill the process.
+   `signal.getsignal` reports our handler as `SIG_DFL`, and setting `SIG_DFL` reinstalls it. uvicorn, for example, does
+   that just before it raises the signal again. SIGHUP, which a closed terminal sends, is treated in the same way, and
+   everything said of SIGTERM below applies to it too.
 
 Only the main thread can set a signal handler, but any thread may create a publisher. So `install` runs when `mnemolog`
-is imported, and this module must import quickly. The handler lies dormant until the first command is published, because
-Python runs a handler only between calls into C, and other programs must still die at once.
+is imported, and this module must import quickly. Until the first command is published, the handler is *dormant*: it is
+registered with Python, but the operating system still takes the default action. Python only runs a handler between
+calls into C, and a program that never publishes must still die immediately, even during a long call.
 """
 
 from __future__ import annotations
@@ -32,13 +37,15 @@ _SIGNALS = (signal.SIGTERM, signal.SIGHUP) if os.name == "posix" else ()
 _LOCK_OWNERS = frozenset({"mnemolog", "kafka", "httpx2", "httpcore2", "logging", "importlib"})
 """The packages whose locks the sending threads need."""
 
-# The functions of `signal` call this module's, so wrapping these also covers an earlier `from signal import signal`.
+# The `signal` module delegates to `_signal`. Wrapping the functions of `_signal` therefore also affects code that has
+# already run `from signal import signal`.
 _signal: Any = sys.modules["_signal"]
 _set_handler, _get_handler, _exit_at_once = _signal.signal, _signal.getsignal, os._exit
 try:
     from ctypes import PYFUNCTYPE, c_int, c_void_p, pythonapi
 
-    # This sets the operating system's action from any thread, and leaves Python's table of handlers as it is.
+    # `PyOS_setsig` changes the signal's action in the operating system, but not the handler that Python has recorded.
+    # Unlike `signal.signal`, it works from any thread.
     _set_action: Any = PYFUNCTYPE(c_void_p, c_int, c_void_p)(("PyOS_setsig", pythonapi))
 except (ImportError, AttributeError):  # Python was built without libffi, so the handler is never dormant.
     _set_action = None
@@ -53,7 +60,10 @@ class Work(Protocol):
         ...
 
     def flush(self, patient_until: float) -> object:
-        """Send what is buffered. Until the monotonic time `patient_until`, wait even for a silent server."""
+        """Send what is buffered.
+
+        Until `patient_until`, a `time.monotonic` value, keep waiting even if the server does not respond.
+        """
         ...
 
     def finish(self, patient_until: float) -> None:
@@ -62,7 +72,7 @@ class Work(Protocol):
 
 
 class _Process:
-    """How far this process has come in ending. A fork starts afresh."""
+    """The state of this process's shutdown. A forked child gets a new instance."""
 
     def __init__(self) -> None:
         self.work: Work | None = None
@@ -71,7 +81,8 @@ class _Process:
         self.has_set_handler = False  # whether the program has taken SIGTERM over since then
         self.exit_began: float | None = None
         self.terminated_at: float | None = None
-        self.fatal_signal: int = signal.SIGTERM  # the signal that arrived at that time
+        # The signal that arrived at `terminated_at`, which is SIGTERM or SIGHUP.
+        self.fatal_signal: int = signal.SIGTERM
         self.finishing: list[int] = []  # the threads that are in `_finish`
         self.is_ending = False  # whether the last `finish` has begun
         self.is_dying = False  # whether SIGTERM's `finish` has begun
@@ -82,9 +93,10 @@ _forking = threading.local()
 
 
 class _ExitHandler:
-    """Finishes when `atexit` calls it, and again when `atexit` releases it, which is after the last handler.
+    """Finishes the work twice: when `atexit` calls it, and when `atexit` drops it after running the last handler.
 
-    Handlers that were registered earlier run later and may still publish, as `logging`'s does for buffered records.
+    The second time is needed because handlers that were registered earlier run later, and may still publish. For
+    example, `logging`'s handler flushes buffered records.
     """
 
     def __init__(self) -> None:
@@ -101,7 +113,7 @@ class _ExitHandler:
 
 
 def install() -> None:
-    """Take over `os._exit`, and each of the signals unless the program handles or ignores it."""
+    """Wrap `os._exit`, and handle SIGTERM and SIGHUP unless the program already handles or ignores them."""
     os._exit = _finish_and_exit
     if os.name != "posix":  # Windows has no fork, and ends a process without a signal.
         return
@@ -110,14 +122,15 @@ def install() -> None:
     _signal.signal, _signal.getsignal = _replace_default, _hide_handler
     for number in _SIGNALS:
         if _get_handler(number) == signal.SIG_DFL:
-            with suppress(ValueError):  # This is not the main thread.
+            # Setting a handler raises ValueError outside the main thread.
+            with suppress(ValueError):
                 _replace_default(number, _signal.SIG_DFL)
 
 
 def register(work: Work) -> None:
     """Complete `work` before this process ends. Call this whenever work is added.
 
-    If the process is already ending, nothing would complete it later, so this call does.
+    If the process is already ending, the work is completed immediately, because there will be no later chance.
     """
     if _process.work is None:
         _process.work = work
@@ -129,18 +142,18 @@ def register(work: Work) -> None:
 
 
 def die_if_terminated() -> None:
-    """Act on a SIGTERM that was put off. The caller must hold no lock."""
+    """Finish the work and die if a SIGTERM was deferred. The caller must not hold any lock."""
     if is_terminated() and threading.current_thread() is threading.main_thread():
         _die()
 
 
 def is_terminated() -> bool:
-    """Return whether SIGTERM has arrived, which ends the patience of a normal exit."""
+    """Return whether SIGTERM has arrived. If so, a normal exit stops waiting for an unresponsive server."""
     return _process.terminated_at is not None
 
 
 def is_ending() -> bool:
-    """Return whether this process has begun its last wait."""
+    """Return whether the final `finish` has begun, after which nothing else will send buffered commands."""
     return _process.is_ending
 
 
@@ -151,14 +164,20 @@ def flush() -> None:
 
 
 def _begin_exit() -> float:
-    """Return the time until which a normal exit is patient. All of its steps share that time."""
+    """Return the deadline until which a normal exit waits for an unresponsive server.
+
+    The first call starts the countdown, so all steps of the exit share one deadline.
+    """
     if _process.exit_began is None:
         _process.exit_began = time.monotonic()
     return _process.exit_began + _EXIT_SECONDS
 
 
 def _finish(patient_until: float) -> None:
-    """Complete the work. SIGTERM waits for this, or it could strike after a loss is found but before it is logged."""
+    """Complete the work, deferring any SIGTERM until it is done.
+
+    Otherwise the signal could kill the process after a lost command is detected, but before that loss is logged.
+    """
     thread = _thread.get_ident()
     _process.finishing.append(thread)
     try:
@@ -198,7 +217,8 @@ def _rest_handler() -> None:
     if _set_action and is_unneeded:
         for number in _list_handled():
             _process.dormant_action = _set_action(number, None) or _process.dormant_action
-        if _process.work is not None:  # Another thread has published meanwhile.
+        # Another thread has published since the check above, so the handler is needed after all.
+        if _process.work is not None:
             _wake_handler()
 
 
@@ -206,34 +226,39 @@ def _wake_handler() -> None:
     if _process.dormant_action is None:
         return
     for number in (handled := _list_handled()):
-        if previous := _set_action(number, _process.dormant_action):  # A C library has its own handler.
+        # If a C library has installed its own handler in the meantime, put that handler back.
+        if previous := _set_action(number, _process.dormant_action):
             _set_action(number, previous)
     if signal.SIGTERM in handled and (module := sys.modules.get("multiprocessing")) and module.parent_process():
         _watch_wakeups()
 
 
 def _list_handled() -> list[int]:
-    """Return the signals that the program has left to us."""
+    """Return the signals that still have our handler, because the program has not set its own."""
     return [number for number in _SIGNALS if _get_handler(number) is _on_sigterm]
 
 
 def _watch_wakeups() -> None:
-    """Repeat a SIGTERM that arrives just before the main thread blocks, since Python would never run the handler.
+    """Start a thread that sends SIGTERM again if the main thread has missed it.
 
-    A pool terminates its workers just as they begin to wait for the next task, and then waits for them without a limit.
+    If the signal arrives just before the main thread blocks, Python never runs the handler. This happens in a
+    `multiprocessing` pool, which terminates its workers just as they begin to wait for the next task, and then waits
+    for them indefinitely.
     """
     if threading.current_thread() is not threading.main_thread() or _has_greenlets():
         return
     reading, writing = os.pipe()
     os.set_blocking(writing, False)
-    if (previous := signal.set_wakeup_fd(writing, warn_on_full_buffer=False)) != -1:  # An event loop needs its own.
+    # If a wakeup descriptor is already set, for example by an event loop, restore it and do without the thread.
+    if (previous := signal.set_wakeup_fd(writing, warn_on_full_buffer=False)) != -1:
         signal.set_wakeup_fd(previous)
         os.close(reading)
         os.close(writing)
         return
 
     def watch(main_thread: int) -> None:
-        with suppress(OSError):  # The program has closed all descriptors.
+        # Reading fails if the program closes all of its file descriptors.
+        with suppress(OSError):
             while numbers := os.read(reading, 64):
                 time.sleep(_REPEAT_SECONDS)
                 if signal.SIGTERM in numbers and not _process.has_set_handler and not _process.is_dying:
@@ -241,7 +266,8 @@ def _watch_wakeups() -> None:
 
     _process.wakeup = writing
     _process.has_set_handler = False
-    with suppress(RuntimeError):  # The interpreter is shutting down.
+    # No thread can be started while the interpreter is shutting down.
+    with suppress(RuntimeError):
         _thread.start_new_thread(watch, (_thread.get_ident(),))
 
 
@@ -251,9 +277,10 @@ def _hide_handler(number: int, /) -> Any:
 
 
 def _on_sigterm(number: int, frame: FrameType | None) -> None:
-    """Stop the program where it is, finish, and die. A repeated signal, as `timeout` sends, changes nothing.
+    """Handle SIGTERM: finish the work without returning to the program, and then die of the signal.
 
-    If the interrupted code may hold a lock that sending needs, let it go on, and look again a moment later.
+    If the interrupted code may hold a lock that sending needs, let it continue, and try again a moment later. A second
+    signal, such as the `timeout` command sends, has no further effect.
     """
     if _process.is_dying:
         return
@@ -266,7 +293,8 @@ def _on_sigterm(number: int, frame: FrameType | None) -> None:
     if _process.work is None or _process.work.is_idle:
         _die()
     elif _has_greenlets():
-        _thread.start_new_thread(_die, ())  # Under gevent, a handler must not wait, but this greenlet may.
+        # Under gevent, a signal handler must not block. `start_new_thread` is patched to start a greenlet, which may.
+        _thread.start_new_thread(_die, ())
     elif not _may_hold_lock(frame) or time.monotonic() > terminated_at + _DEFER_SECONDS:
         _die()
     elif is_first:
@@ -293,7 +321,7 @@ def _repeat_sigterm(main_thread: int) -> None:
 
 
 def _die() -> None:
-    """Finish, and take SIGTERM's default action. Only the main thread can."""
+    """Finish the work, and raise the signal again with its default action. This only works on the main thread."""
     if _process.is_dying:
         return
     _process.is_dying = _process.is_ending = True
@@ -303,14 +331,18 @@ def _die() -> None:
     finally:
         _set_handler(_process.fatal_signal, _signal.SIG_DFL)
         signal.raise_signal(_process.fatal_signal)
-        # The first process of a container survives that, and carries on as it would without us.
+        # PID 1 of a container survives this, since the kernel skips its default actions. Carry on, as the program would
+        # have without our handler.
         _process.terminated_at = None
         _process.is_dying = _process.is_ending = False
         _set_handler(_process.fatal_signal, _on_sigterm)
 
 
 def _block_sigterm() -> None:
-    """Hold SIGTERM back during a fork. Python discards a handled signal that reaches a child before it has started."""
+    """Block SIGTERM during a fork.
+
+    If a signal with a Python handler reaches the child before it has started running, Python discards the signal.
+    """
     _forking.was_blocked = signal.SIGTERM in signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
 
@@ -320,7 +352,8 @@ def _unblock_sigterm() -> None:
 
 
 def _start_child() -> None:
-    global _process  # The parent's exit handler must see that it is not this process's.
+    # Create a new `_Process`, so that the exit handler inherited from the parent sees that it has another owner.
+    global _process
     parent, _process = _process, _Process()
     _process.dormant_action = parent.dormant_action
     if parent.wakeup is not None and (wakeup := signal.set_wakeup_fd(-1)) != parent.wakeup:

@@ -405,7 +405,10 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
 
 
 def _count_person_records(erasure: Mapping[str, Any]) -> int:
-    """Count the records that were erased with a user. `things` omits the events in the user's own sessions."""
+    """Count the records that were erased with a user.
+
+    The erasure's `counts` are used where available, because `things` omits the events in the user's own sessions.
+    """
     things = erasure.get("things", ())
     counts = (erasure.get("extent") or {}).get("counts")
     if not counts:

@@ -1,6 +1,6 @@
-"""Keep the error of a failed write true for all of its attempts.
+"""Make the error of a failed write say so if an earlier attempt may have been stored.
 
-An attempt that timed out may still be applied. If its retries are then refused, as on a full disk, the last answer
+An attempt that timed out may still be applied. If its retries are then refused, as on a full disk, the last response
 alone would suggest that nothing was stored, and the caller would store the write twice.
 """
 
@@ -22,7 +22,10 @@ class NotSent(Unavailable):
 
 
 class Attempts:
-    """A context manager around one request's attempts. If one was undecided, the error says so and names the key."""
+    """A context manager around all attempts of one request.
+
+    If any attempt may have been stored, the final error says so, and gives the idempotency key to retry with.
+    """
 
     def __init__(self, request: ClientRequest[Any]) -> None:
         self._request = request
@@ -33,10 +36,12 @@ class Attempts:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        # Other errors, such as Conflict, are decisions, which hold for every attempt with this key.
+        # Leave other errors, such as Conflict, unchanged. They are the server's final decision, which applies to every
+        # attempt with this idempotency key.
         if not self._may_be_stored or not isinstance(error, Unavailable | NotAllowed) or not self._is_write():
             return
-        key = unquote(self._key).partition("\n")[0]  # The later batches of a call append their number.
+        # Report the caller's own key, without the batch number that is appended for a call's later batches.
+        key = unquote(self._key).partition("\n")[0]
         message = (
             f"{explain_last_attempt(error).removesuffix('.')}. The write may have been stored anyway: retry it with"
             f" idempotency_key={key!r}, or check first if the call takes no key"
@@ -44,7 +49,11 @@ class Attempts:
         error.args = (message,)
 
     def record_answer(self, answer: HttpAnswer) -> None:
-        """Record an attempt that was answered. Only mnemolog's own refusals count; a proxy's 503 may follow a reset."""
+        """Record an attempt that got a response, and note whether the write may have been stored.
+
+        A 5xx status only proves that nothing was stored if it is mnemolog's own refusal. A proxy may return 503 after a
+        connection reset, when the server has already received the request.
+        """
         is_refusal = answer.status in _REFUSALS and answer.body.startswith(b"{")
         if answer.is_retry or (answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR and not is_refusal):
             self._may_be_stored = True

@@ -1,4 +1,4 @@
-"""Keep retrying a plan while the server's workers advance towards its cutoff (see the service's `catching_up`)."""
+"""Retry an erasure plan or an undo while the server's workers catch up (see `service/corrections/catching_up`)."""
 
 from __future__ import annotations
 
@@ -22,11 +22,14 @@ class Lag(NamedTuple):
 
 
 on_lag: ContextVar[Callable[[Lag], Any] | None] = ContextVar("on_lag", default=None)
-"""Is called each time that a plan has to wait, so that the shell can show the progress."""
+"""A callback for each time that a plan has to wait, which the command line uses to show progress."""
 
 
 def read_lag(answer: HttpAnswer) -> Lag | None:
-    """Return and report the lag for which a plan was refused, or None for any other answer."""
+    """Return the lag if the server refused a plan because its workers are behind, and otherwise None.
+
+    The lag is also passed to the `on_lag` callback, if one is set.
+    """
     problem = parse_problem(answer.body) if answer.status == HTTPStatus.SERVICE_UNAVAILABLE else {}
     if not problem.keys() >= set(Lag._fields):
         return None

@@ -83,7 +83,10 @@ class Follower:
         return make_request("audit.changes", _READ_PAGE, **self._filters, after=self.cursor, limit=PAGE, shape="copy")
 
     def advance(self, page: _ChangePage) -> Iterator[Change]:
-        """Yield a page's changes, and move the cursor past each, and at last past those that the filters skipped."""
+        """Yield a page's changes, advancing the cursor with each one.
+
+        At the end, the cursor also moves past any changes that the filters skipped.
+        """
         self._has_connected, self._has_warned = True, False
         self.pause = 0.0 if page.has_more else _POLL_SECONDS if self._follows else None
         for change in page.changes:

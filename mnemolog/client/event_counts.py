@@ -42,7 +42,8 @@ class EventTally:
         ):
             message = 'by: must be a name or a list of names, such as ["body.tool", "day"]'
             raise Invalid(message)
-        # Python cannot tell the name of the local time zone, so local days are built from quarter hours.
+        # Without an explicit time zone, ask for quarter hours and add them up into local days here. We cannot send the
+        # local zone to the server, because Python cannot tell its name.
         self._fields = [name if filters.get("timezone") else _QUARTER_HOURS.get(name, name) for name in map(str, names)]
         self._is_single = isinstance(by, str)
         self._summed = summed
@@ -87,7 +88,7 @@ class EventTally:
             raise Invalid(str(error)) from None
 
     def finish_sums(self) -> Sums:
-        """Return the sums, and log a warning if they leave out values or have no number at all, as after a typo."""
+        """Return the sums. Log a warning if some values were not numbers, or if the path never led to a number."""
         sums = Sums(self._list_totals())
         sums.not_numbers = self._value_counts["not_numbers"]
         if sums.not_numbers:

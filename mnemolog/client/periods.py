@@ -1,4 +1,4 @@
-"""Turn the durations in a call's `since` and `until` into times, once, so that all its requests cover one period."""
+"""Convert durations in `since` and `until` to times once per call, so that all its requests cover the same period."""
 
 from __future__ import annotations
 

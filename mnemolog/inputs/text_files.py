@@ -62,7 +62,8 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
     # Undecodable bytes become lone surrogates, which valid text never has, so `check_line` can locate them.
     decoder = io.IncrementalNewlineDecoder(codecs.getincrementaldecoder(name)("surrogateescape"), translate=True)
     try:
-        yield decoder.decode(first).removeprefix("\ufeff")  # A named encoding keeps the byte-order mark.
+        # If the caller named the encoding, such as "utf-8", the decoder may not strip the byte-order mark.
+        yield decoder.decode(first).removeprefix("\ufeff")
         yield from map(decoder.decode, remaining)
         yield decoder.decode(b"", final=True)
     except UnicodeError:

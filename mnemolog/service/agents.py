@@ -28,7 +28,7 @@ async def list_scopes(ports: Ports, kind: Kind, own: Scope, also: Sequence[str],
 
 
 def merge_hits(lists: Sequence[Sequence[_Hit]], limit: int) -> list[_Hit]:
-    """Merge the agents' hits by score, keeping each agent's order."""
+    """Merge the agents' lists of hits by score. Hits from the same agent stay in their original order."""
     return list(heapq.merge(*lists, key=lambda hit: -hit.score))[:limit]
 
 

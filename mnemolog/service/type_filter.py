@@ -18,11 +18,12 @@ _LIST_AS_TEXT = re.compile(r"""\[\s*(["']).*\1\s*\]""", re.DOTALL)  # such as `[
 
 
 def _list_types(value: object, validate: ValidatorFunctionWrapHandler) -> list[str]:
-    """Return the types without repeats. In a query string, a list arrives as text."""
+    """Parse one type or a list of types, and remove duplicates. In a query string, a list arrives as text."""
     if isinstance(value, str) and (match := _LIST_AS_TEXT.fullmatch(value)):
         with suppress(json.JSONDecodeError, RecursionError):
             names = validate(json.loads(value.replace(match[1], '"')))
-            with suppress(ValidationError):  # The whole text may also be the name of a type.
+            # A type could itself be named like a list, so also match the whole text if it is a valid name.
+            with suppress(ValidationError):
                 names.append(_ONE_TYPE.validate_python(value))
             return list(dict.fromkeys(names))
     return list(dict.fromkeys(validate(value))) if isinstance(value, list) else [_ONE_TYPE.validate_python(value)]

@@ -25,9 +25,10 @@ _PUBLISHED = (AddMemory, PutMemory, AddMessage, AddMessages, AddEvent)
 
 
 def limit_to_adding(principal: Principal, command: Command) -> Command:
-    """Return a limited credential's command. An appender's is changed if necessary, so that it replaces nothing.
+    """Check a command against the credential's limiting roles, and return the command to send.
 
-    Raises ServiceError if the command does more than add data.
+    An appender's `PutMemory` is changed so that it cannot overwrite an existing memory. Raises ServiceError if the
+    command does more than add data.
     """
     if not isinstance(command, _PUBLISHED):
         principal.refuse_limit("publisher")
@@ -44,8 +45,8 @@ def limit_to_adding(principal: Principal, command: Command) -> Command:
 async def protect_title(queries: StoreQueries, principal: Principal, envelope: Envelope) -> Envelope:
     """Mark an appender's messages for rejection if they would change the title of an existing conversation.
 
-    Only the views know titles, and only the sequencer knows retries. A retry must succeed even if somebody has renamed
-    the conversation since its first attempt.
+    The title is checked here, because only the views have it. The rejection is left to the sequencer, because only it
+    can recognise a retry, which must succeed even if somebody has renamed the conversation since the first attempt.
     """
     command = envelope.command
     if not (isinstance(command, AddMessage | AddMessages) and principal.has_limit("appender")):

@@ -1,6 +1,6 @@
-"""Complete the outlined rows of a past state while the answer is being sent (see `rereading.py`).
+"""Load the full content of a past state's rows while the response is being sent (see `rereading.py`).
 
-This also fills in the text of each repeated system message, which only its first copy stores.
+A repeated system message stores its text only with the first occurrence, so that text is filled in here too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mnemolog.domain.values.records import FactRecord
 _FILLED_CHARACTERS = 1 << 20
 """A batch ends once this much text has been filled in, because many small rows may repeat one long text."""
 _TextName = tuple[str, str, str, str]
-"""An agent, a user, a conversation and a system message's id. An import can give several users the same id."""
+"""Identifies a system message by agent, user, conversation and id. After an import, users may share an id."""
 
 
 class StateReading:
@@ -67,7 +67,7 @@ class StateReading:
         return {_name_text(row, identifier): row for row in self.state.rows for identifier in row.system_ids}
 
     async def _read_repeated_texts(self, rows: Sequence[PastRow]) -> dict[_TextName, str]:
-        """Return the texts that these rows repeat, unless their first copy has been erased."""
+        """Return the texts of the system messages that these rows repeat, unless the first occurrence was erased."""
         names = {name for row in rows for name in _list_repeats(row)}
         holders = {row.key: row for name in names if (row := self._text_holders.get(name))}
         return {

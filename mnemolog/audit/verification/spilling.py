@@ -28,7 +28,7 @@ class SpillingDict(MutableMapping[str, _V]):
         """Flags the hash buckets that contain a key in the file, so that most lookups of new keys skip the query."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle the entries in batches, so that neither process ever holds all of them as objects."""
+        """Pickle the entries in batches, so that neither the sender nor the receiver holds all of them as objects."""
         entries = self.items()
         return SpillingDict, (), [pickle.dumps(batch) for batch in iter(lambda: list(islice(entries, IN_MEMORY)), [])]
 

@@ -41,7 +41,7 @@ _V = TypeVar("_V")
 
 
 class _Decoded(Mapping[str, _V]):
-    """A read-only mapping that decodes either the fields or the places of each packed row."""
+    """A read-only view of the packed rows that decodes on access: either each row's fields or its index positions."""
 
     def __init__(self, packed: Mapping[str, bytes], select: Callable[[bytes, _Places | None], _V]) -> None:
         self._packed = packed
@@ -64,7 +64,7 @@ class FoldedViews:
         """`project` returns the changes that a fact makes to the views; `mapping` creates the containers for them."""
         self._project = project
         self.packed: MutableMapping[str, bytes] = mapping()
-        """Each row's JSON and places, kept encoded because rows are compared as text, and few change again."""
+        """Each row's JSON and index positions. They stay encoded, since rows are compared as text and rarely change."""
         self.rows: Mapping[str, dict[str, Any]] = _Decoded(self.packed, lambda text, _: canonical_json.reread(text))
         self.places: Mapping[str, _Places | None] = _Decoded(self.packed, lambda _, places: places)
         """Each row's index and score, by row key and index family."""
@@ -110,9 +110,9 @@ class FoldedViews:
                 self.packed[key] = _pack_row((canonical_json.dumps_fast(row), places))
 
     def watch_lists(self, log: Facts, views: StoredViews | None, below: int) -> Facts:
-        """Return a reader that also checks that the store's offset lists have each record before the offset `below`.
+        """Wrap `log` in a reader that checks that each record before the offset `below` is in the offset lists.
 
-        This saves a separate pass over the log. Records are only checked once, and must be read from the start.
+        This saves a separate pass over the log. Each record is checked only once, and reading must begin at the start.
         """
 
         async def check(partition: int, page: Sequence[FactRecord]) -> None:

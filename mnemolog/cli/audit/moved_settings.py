@@ -55,6 +55,6 @@ def require_source_settings(source: Mapping[str, Any], named: Mapping[str, Any])
 
 
 def keep_source_settings(folder: Path, source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
-    """Save the source's settings in a folder, unless the folder or the caller has chosen other values."""
+    """Save the exported settings in a data folder. The folder's and the caller's own values take precedence."""
     kept = read_kept(folder)
     keep_settings(folder, {**{name: value for name, value in source.items() if name not in kept}, **named})

@@ -1,4 +1,4 @@
-"""Fetch a past state from a server, in a form that `mnemolog audit replay` prints like one from the log itself."""
+"""Fetch a past state from a server, so that `mnemolog audit replay` can print it as if it came from the log."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ class EarlierForms:
         self._pages_by_origin = {page.origin: page for page in pages}
 
     def find(self, entry: Entry) -> dict[Page, list[str]]:
-        """Return the pages that contain such a memory, each with the keys of the units that contain its text."""
+        """Find the pages that contain a memory stored by paragraph, and map each to the keys of the matching units."""
         if entry.metadata.get(FORM) == BY_SECTION:
             return {}
 

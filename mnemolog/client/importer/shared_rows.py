@@ -80,7 +80,10 @@ class SharedRows:
                 yield memory
 
     def _find_earlier_forms(self, row: SharedRow) -> list[tuple[Entry, bool]]:
-        """Return the memories that store a row with another text, each with whether it was corrected or retired."""
+        """Return the memories that store this row in an earlier form, each paired with whether it was edited.
+
+        A memory counts as edited if it was corrected or retired.
+        """
         text = row.get_form("with_subject").memory.text
         found = []
         for former in (row.get_form("with_question").memory, row.item):

@@ -22,7 +22,7 @@ _OPERATORS = ("$eq", "$ne", "$in", *_ORDERS)
 _MAX_CONDITIONS, _MAX_OPTIONS, _MAX_TEXT = 10, 20, 100
 """Conditions are sent in a URL. Larger filters are evaluated only on the client."""
 _PLAIN_PATH = re.compile(r"\w[\w -]*(?:\.\w[\w -]*)*")
-"""Matches `address.city`. The server may refuse other names, such as `items[0]`, as the syntax of another language."""
+"""Matches plain paths such as `address.city`. The server may reject others, such as `items[0]`, as foreign syntax."""
 
 
 def matches_filter(found: Any, wanted: Any) -> bool:
@@ -97,7 +97,8 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
     options = operand if isinstance(operand, list) else [operand]
     if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
         return
-    # If a path crosses a list, LangGraph finds nothing, whereas the server would match the list's values.
+    # Don't narrow a dotted path that is compared with None. If the path crosses a list, LangGraph finds no value there,
+    # whereas the server would compare the list's values.
     if not _PLAIN_PATH.fullmatch(name) or ("." in name and None in options):
         return
 

@@ -20,7 +20,7 @@ from mnemolog.settings.nightly import LastRunFile
 
 _log = logging.getLogger(__name__)
 LAST_SWEEP, FIRST_SEEN = "last-sweep", "clock-leap"
-"""The files in the data folder with the times of the last nightly sweep, and of the first look after a leap."""
+"""Two files in the data folder: the time of the last nightly sweep, and the time when a clock leap was first seen."""
 ReadLogTime = Callable[[], Awaitable[int | None]]
 
 

@@ -1,4 +1,7 @@
-"""Look up credentials and end sign-ins. This serves authentication, so it needs no rights and exposes no data."""
+"""Look up credentials, and sign callers out of the console.
+
+Authentication itself relies on these calls, so they require no rights and expose no data.
+"""
 
 from __future__ import annotations
 

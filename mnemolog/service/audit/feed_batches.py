@@ -38,9 +38,12 @@ from mnemolog.service.events.models import describe_event
 
 _BATCH_BYTES = 512 << 10
 _ERASURE_WEIGHT = 10
-"""An erasure's size counts this many times, because it may become hundreds of entries."""
+"""An erasure counts as this many times its size towards a batch, because it may expand into hundreds of entries."""
 _PAUSE_SECONDS = 0.001
-"""The pause after a full batch. A waiting request needs several turns of the event loop, and `sleep(0)` gives one."""
+"""The pause after a full batch.
+
+`sleep(0)` would only yield for one iteration of the event loop, and a waiting request needs several.
+"""
 _MAX_VERSIONS = 200
 """If a memory has more versions, its changes are reported without the earlier values."""
 _SHOWN_WHOLE = MessageAdded | MemoryRestored
@@ -104,7 +107,8 @@ class _FoundChange(NamedTuple):
         entry = self.entry
         new_values = [*entry.fields.values()] if entry.fields else [change.after for change in entry.changes]
         wanted = change_filter.text.casefold()
-        # An update does not repeat its session's name or its event's agent.
+        # Search the session's name and the event's agent too. They come from the rows, because an update's fact does
+        # not contain them.
         names = [(row.get("deduplication_key"), row.get("emitter", {}).get("id")) for row in self.rows]
         texts = _list_texts([entry.stream, entry.subject, entry.actor, entry.command, self.owner, names, new_values])
         return any(wanted in text.casefold() for text in texts)
@@ -123,7 +127,10 @@ class BatchReader:
         self._is_follower = follower
 
     async def read(self, partition: int, records: Sequence[FactRecord]) -> tuple[list[LoggedItem[list[bytes]]], int]:
-        """Return the JSON of each fact's entries for one batch, and how many of the records that batch has covered."""
+        """Encode the entries of the first batch of `records` as JSON.
+
+        Returns the entries of each fact, and the number of records that were consumed, which may be less than all.
+        """
         batch = _cut_batch(records)
         typed = None
         if event_types := self._filter.event_types:
@@ -159,12 +166,15 @@ class BatchReader:
     async def _find_changes(
         self, partition: int, records: Sequence[FactRecord], typed: set[int] | None
     ) -> tuple[Iterator[LoggedItem[_FoundChange]], int]:
-        """Return the matching changes among the first records, and how many records those are.
+        """Find the changes that match the filter, reading as many of the records as fit in a batch.
 
-        `typed` has the offsets of the records that match the filter's event type, or is None if there is no such type.
+        Returns the changes and the number of records that were consumed. `typed` holds the offsets of the records that
+        match the filter's event types, or is None if the filter names no type.
         """
         change_filter, tenant = self._filter, self._filter.tenant
-        erased_below = await erased_owners(self._store, [partition], tenant)  # first; see its docstring
+        # Look up the unfinished erasures before reading the rows. If one finishes in between, its rows are already
+        # gone.
+        erased_below = await erased_owners(self._store, [partition], tenant)
         row_keys = [list_row_keys(tenant, record.headers) for record in records]
         wanted = row_keys
         # An entry's `meaning` depends on whether its item awaits erasure, which takes one more row to find out.
@@ -176,7 +186,8 @@ class BatchReader:
         rows = await FactRows.read(self._store, partition, tenant, wanted, _BATCH_BYTES)
 
         def decode() -> Iterator[LoggedItem[_FoundChange]]:
-            # Copies lack the differences too, so they are only needed to search for text.
+            # Entries requested with `for_copy` have no `changes`, so only compute those if the filter has to search
+            # them for a text.
             latest_fields: LatestFields | None = {} if change_filter.text or not change_filter.for_copy else None
             for record, own_keys in zip(records[: rows.count], row_keys, strict=False):
                 fact = decode_fact(record, linked=False)
@@ -198,7 +209,7 @@ class BatchReader:
 
 
 def _cut_batch(records: Sequence[FactRecord]) -> Sequence[FactRecord]:
-    """Return the records up to the one that fills a batch."""
+    """Return the leading records that make up one batch, including the record that reaches `_BATCH_BYTES`."""
     return records[: bisect_left(list(accumulate(map(_weigh, records))), _BATCH_BYTES) + 1]
 
 

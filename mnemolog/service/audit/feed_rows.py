@@ -30,7 +30,10 @@ NOBODY = Owner()
 
 
 class FactRows:
-    """The current rows of the first `count` of some facts. An event's row is only decoded when it is asked for."""
+    """The current view rows for a batch of facts. `count` is the number of leading facts whose rows were read.
+
+    An event's row is only decoded on access.
+    """
 
     def __init__(
         self, store: Store, count: int, stored: Mapping[str, bytes | None], decoded: Mapping[str, Row | None]
@@ -44,9 +47,10 @@ class FactRows:
     async def read(
         cls, store: Store, partition: int, tenant: str, row_keys: Sequence[Sequence[str]], size: int
     ) -> Self:
-        """Read the rows of as many facts as fit in about `size` bytes, but at least of one, and then their spaces.
+        """Read the rows of as many facts as fit in about `size` bytes, and then the rows of their spaces.
 
-        The facts' own size says nothing about this, because a small update may belong to a very large event.
+        The first fact's rows are always read, however large. The rows need their own limit, because a small update may
+        belong to a very large event.
         """
         wanted = list(dict.fromkeys(chain.from_iterable(row_keys)))
         stored = dict(zip(wanted, await store.stored_rows(partition, wanted, size), strict=False))
@@ -55,7 +59,7 @@ class FactRows:
             if not stored.keys() >= set(row_keys[0]):
                 return await cls.read(store, partition, tenant, row_keys, sys.maxsize)
 
-        # The events of a session share its row, which is the first of their rows.
+        # Decode each fact's first row up front. For an event, that is its session's row, which many events share.
         first_keys = {own[0] for own in row_keys if own}
         decoded: dict[str, Row | None] = {key: store.decode(row, key) for key in first_keys if (row := stored[key])}
         space_keys = sorted({keys.space(tenant, row["space"]) for row in decoded.values() if row and "space" in row})

@@ -35,7 +35,8 @@ _PLURALS = {
 def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bool) -> FeedMeaning | None:
     """Return the meaning of an erasure, a soft deletion or a hold, and None for any other entry.
 
-    `is_deleted` says whether the fact is hidden, and a row from `name_deletion_rows` exists.
+    `is_deleted` is true if the fact's item is deleted but not yet erased, meaning that the fact is hidden and one of
+    the rows from `name_deletion_rows` still exists.
     """
     item = name_item(entry.stream, entry.subject)
     match payload:
@@ -89,7 +90,8 @@ def _describe_erasure(entry: HistoryEntry, erasure: Erased, item: str) -> FeedMe
     has_expired = entry.expired or getattr(erasure, "expired", False)
     meaning = FeedMeaning(action="expired" if has_expired else "erased", item=item, counts=_count_items(items))
 
-    # Only offer a receipt for a whole stream, message or event. For a partial erasure, it would report remaining data.
+    # Only offer a receipt if a whole stream, message or event was erased. After a partial erasure, the receipt would
+    # report that data remains.
     if erasure.ended:
         meaning["receipt"] = {"id": identifier, "conversation": True} if item == "conversation" else {"id": identifier}
     elif len(subjects) == 1 and not is_unfinished and entry.subject in subjects:

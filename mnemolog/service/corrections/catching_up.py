@@ -1,8 +1,10 @@
-"""Make a plan wait until the views show everything that was published before it began.
+"""Make an erasure plan or an undo wait until the views show everything that was published before it began.
 
-There are two stages. First the routers must reach the end that the inbox had when the plan began, and then the views
-must reach the end that the command log had after that. A call only waits briefly. Its error contains the current
-stage's ends as a `cutoff`, which the retry sends back. Otherwise, workers with a steady lag would never be in time.
+There are two stages. First the routers must forward everything that was in the inbox when planning began. Then the
+views must catch up with everything that was in the command log at the end of the first stage.
+
+Each call only waits briefly, and then fails with the current stage's target offsets as a `cutoff`. The retry sends that
+cutoff back. If every retry took new offsets, workers with a constant lag would never reach them.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ _EVENT_ID = re.compile(r"([^/]+)/([0-9]{1,16})")  # such as `5f0c…/7`
 
 
 def parse_event_ids(ids: Iterable[str]) -> list[EventRef]:
-    """Return the events among the ids of a plan, each once."""
+    """Return the distinct events that a plan's ids refer to, skipping the ids of memories and messages."""
     return sorted({EventRef(match[1], int(match[2])) for match in map(_EVENT_ID.fullmatch, ids) if match})
 
 

@@ -1,7 +1,7 @@
 """Erase a person's search texts from the usage log when a plan is applied.
 
-A secret may have been searched for with an agent that stores nothing about it, so the erased items' facts do not lead
-to it. If a plan is applied without its text, all of the person's search texts are erased. The counts stay.
+Erasing the planned items is not enough, because the secret may also appear in a search by an agent that stores nothing
+about it. If a plan is applied without its text, all of the person's search texts are erased. The counts stay.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ async def warn_about_search_texts(ports: Ports, ctx: Context, user: str, text: s
 
 
 async def erase_search_texts(ports: Ports, ctx: Context, user: str, containing: str | None) -> None:
-    """Erase a person's stored and buffered search texts: those that contain a text, or else all."""
+    """Erase a person's stored and buffered search texts, or only those that include `containing` if it is given."""
     if not ports.search_texts:
         return
     selection = _select(ctx, user)

@@ -30,7 +30,7 @@ from mnemolog.service.where import parse_where
 
 
 class _Session(NamedTuple):
-    """A session, the user whose memories it teaches, and the sequence ids of the events in question."""
+    """A session, the user who owns the memories extracted from it, and the sequence ids of the selected events."""
 
     row: SessionRow
     user: str
@@ -42,7 +42,7 @@ async def find_matching(
 ) -> dict[EventRef, bool]:
     """Map the events that match a request to whether they are withdrawn. Raises ServiceError for an invalid `where`.
 
-    Withdrawn events are included, so that the retry of an interrupted undo derives the same id.
+    Withdrawn events are included, so that the retry of an interrupted undo derives the same undo id.
     """
     where = parse_where(tenant, request.where, EVENT_FIELDS)
     matching = {}
@@ -82,7 +82,10 @@ async def find_extracted(ports: Ports, ctx: Context, events: Iterable[EventRef])
 
 
 def _list_cited(facts: Sequence[Fact]) -> set[int]:
-    """Return the events that a memory's last extraction cites. Its row won't do, since callers can edit metadata."""
+    """Return the sequence ids of the events that a memory's last extraction cites.
+
+    They are read from the facts rather than from the memory's row, because a caller may have edited the row's metadata.
+    """
     writes = [fact.payload for fact in facts if fact.actor == facts[0].actor]
     metadata: Json = next(filter(None, (getattr(write, "metadata", None) for write in reversed(writes))), {})
     cited = metadata.get("events")

@@ -112,8 +112,12 @@ class ErasureRecorder:
     async def delete_session(
         self, ctx: Context, command_ends: CommandEnds, user: str, name: str, delete: Callable[[], Awaitable[bool]]
     ) -> bool:
-        """Call `delete`, and schedule the erasure of the session's events in the inbox. Return whether any existed."""
-        # Include the session, because a caller may use one key to delete several.
+        """Call `delete`, and schedule the erasure of any of the session's events that are still in the inbox.
+
+        Returns true if the session was stored, or if such an erasure is pending.
+        """
+        # Make the session part of the command id, because a caller may delete several sessions with one idempotency
+        # key.
         part = canonical_json.text([_BACKLOG_PART, user, name])
         pending = await self._find_backlog(ctx, command_ends, part, user=user, agent=SPACE_KEY, group=name)
         was_stored = await delete()

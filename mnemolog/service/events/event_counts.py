@@ -1,6 +1,6 @@
 """Count events by group, and add up a number in them, in the same bounded scan that lists them.
 
-No counters are stored, so a report always agrees with a list, and an erasure leaves nothing behind in one.
+No counters are stored. Counts therefore always agree with the listed events, and never include erased ones.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from mnemolog.service.recall_times import Timezone
 from mnemolog.service.timezone_argument import apply_timezone
 
 _QUARTER_HOUR = 900 * SECOND
-"""Every time zone's days begin at a multiple of this."""
+"""Times are grouped by this unit, because midnight falls on a quarter hour in every time zone."""
 _MOST_NAMES = 16
 _SUMMED_TWICE = (
     "an event has several values for `by` and several numbers, so they would be added to each of its groups; select one"
@@ -171,13 +171,18 @@ class _Report:
     def _read_numbers(self, document: dict[str, Any]) -> tuple[list[float], int]:
         """Return the numbers at the summed path, and how many other values it leads to. Null counts as missing."""
         values = self._summed and self._summed.find(document)
-        if not values:  # An empty list means that the path ends at an object or at an empty list.
+        # None means that the path does not exist. An empty list means that it ends at an object or at an empty list,
+        # which counts as one value that is not a number.
+        if not values:
             return [], values is not None
         numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
         return numbers, len(values) - len(numbers) - values.count(None)
 
     def list_groups(self, zone: tzinfo) -> list[dict[str, Scalar]]:
-        """Return a row for each group, after joining the quarter hours of each day. Raises ServiceError."""
+        """Return a row for each group. Raises ServiceError.
+
+        Times are counted in quarter hours during the scan. Grouping by day merges them here into the days of `zone`.
+        """
         joined = defaultdict[_Key, _Group](_Group)
         names = [*self._fields, *self._paths]
         for key, group in self._groups.items():
@@ -200,7 +205,7 @@ class _Report:
 async def count_matches(
     queries: StoreQueries, selection: EventSelection, request: EventCountQuery
 ) -> tuple[EventCounts, int]:
-    """Return the report on the matches that one request may scan, and their number. Raises ServiceError."""
+    """Count the matches up to one request's scan limit, and return the groups and the total. Raises ServiceError."""
     search = await open_search(queries, selection, 2 * MAX_LIMIT)
     report = _Report(request.by.split(",") if request.by else [], request.sum)
     cursor = await visit_matches(search, report.add)

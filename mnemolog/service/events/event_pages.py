@@ -52,8 +52,8 @@ async def visit_matches(
 ) -> str | None:
     """Call `visit` for each match, until `limit` or the limit on work. Return the cursor if more may follow.
 
-    Work is measured as each row's size in bytes, times the number of comparisons. Skipped rows count too, so that a
-    filter with few matches cannot scan forever.
+    The scan stops after `limit` matches, or when the request has used up its budget. A row costs its size in bytes
+    times the number of comparisons. Skipped rows count too, so that a filter with few matches cannot scan forever.
     """
     read, where, describe, cursor_format = search
     limit = _MAX_SCANNED if limit is None else limit

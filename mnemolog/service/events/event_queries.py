@@ -33,7 +33,7 @@ from mnemolog.service.streamed import Chunks, encode_page
 
 
 class EncodedEvents(NamedTuple):
-    """An `EventPage` whose items are already encoded as JSON, which saves the garbage collector from scanning them."""
+    """An `EventPage` whose items are already encoded as JSON, so that the garbage collector need not scan them."""
 
     items: list[bytes]
     next: str | None
@@ -45,7 +45,7 @@ class EncodedEvents(NamedTuple):
 
 
 class EventSelection(NamedTuple):
-    """A request's filters, for a user that the caller may read. `session` is set if they name one."""
+    """A request's filters, restricted to what the caller may read. `session` is set if the filters name a session."""
 
     ctx: Context
     filters: EventFilters
@@ -56,9 +56,10 @@ class EventSelection(NamedTuple):
 async def open_search(
     queries: StoreQueries, selection: EventSelection, expected: int, order: str = "oldest", *, from_end: bool = False
 ) -> Search[FoundEvent]:
-    """Start scanning the selected events, of which the caller needs about `expected`. Raises ServiceError.
+    """Start a scan of the selected events. Raises ServiceError.
 
-    With `from_end`, the newest come first, although `after` still applies in the given `order`.
+    `expected` is roughly how many events the caller needs. With `from_end`, the newest events come first, but the
+    cursor `after` is still interpreted in the given `order`.
     """
     ctx, filters, where, session = selection
     newest_first = order == "newest"

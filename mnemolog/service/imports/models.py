@@ -54,7 +54,7 @@ class Imported(ResultModel):
 class Write(NamedTuple):
     """The steps that store one entity atomically. `adds` is its kind if it is new, and `label` names it in errors.
 
-    `series` names the session or conversation to whose end an event or message is added.
+    For an event or a message, `series` names the session or conversation that it is appended to.
     """
 
     target: Owner | InSpace
@@ -68,8 +68,8 @@ class Write(NamedTuple):
 class ImportPlan:
     """The writes of an import, in order.
 
-    `taken_back` holds what later parts must leave out: the pieces of messages that were erased or withdrawn locally,
-    and each series that has stopped at a rejected write.
+    `taken_back` holds what the rest of the import must skip: the pieces of messages that were erased or withdrawn
+    locally, and each session or conversation (`Write.series`) in which a write was rejected.
     """
 
     taken_back: set[str]

@@ -1,7 +1,8 @@
 """Keep a repeated fact as a separate memory if its metadata differs, so that each filter still finds it.
 
-A *copy* is a memory that repeats another one, and has the same metadata keys but other values. We cannot tell a project
-from a request id, so the number of copies is limited. Contexts show only one of them (`recall/copies.py`).
+A *copy* is a memory that repeats another one, and has the same metadata keys but other values. The number of copies is
+limited, because we cannot tell a key with few values, such as a project, from one that changes every time, such as a
+request id. Contexts show only one copy (`recall/copies.py`).
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.service.learning.links import Match
 
 MOST_COPIES = 10
-"""This is low enough for one correction to retire all copies (`TWIN_LIMIT`)."""
+"""The maximum number of copies of a fact. It is low enough for one correction to retire them all (`TWIN_LIMIT`)."""
 _MOST_WORDINGS = 5
-"""A model must see every wording of a fact when it is corrected (`SHORTLIST`)."""
+"""The maximum number of wordings of a fact. When it is corrected, the model must see them all (`SHORTLIST`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +32,7 @@ class Repeated:
 
 
 def count_differences(first: Json, second: Json) -> int:
-    """Return the number of keys in which a filter could tell two memories apart."""
+    """Return the number of metadata keys whose values differ, ignoring bookkeeping that does not affect filters."""
     keys = drop_marks(first | second).keys() | {COMBINED, UNCOPIED}
     return sum(canonical(first.get(key)) != canonical(second.get(key)) for key in keys)
 
@@ -39,8 +40,9 @@ def count_differences(first: Json, second: Json) -> int:
 def select_replaced(copies: Sequence[Repeated], metadata: Json) -> list[Repeated]:
     """Return the copies that a sentence with this metadata may replace.
 
-    These are the ones with the same values. If there are none and the limit is reached, it is the one that is most
-    like another, so that many requests in one project don't displace the only copy in another project.
+    A sentence replaces the copies with the same metadata values. If there are none and the limit on copies is reached,
+    it replaces the copy whose metadata is closest to another copy's or to its own. That way, many requests in one
+    project don't displace the only copy in another project.
     """
     if same := [copy for copy in copies if not count_differences(copy.metadata, metadata)]:
         return same
@@ -55,7 +57,10 @@ def select_replaced(copies: Sequence[Repeated], metadata: Json) -> list[Repeated
 
 
 def mark_rewordings(copies: Sequence[Repeated]) -> Json:
-    """Return the metadata that tells contexts which other wordings a new memory covers, or is covered by."""
+    """Return the metadata that links a new memory to other wordings of its fact, so that contexts show only one.
+
+    `covers` has the hashes of the texts that the new memory repeats, and `within` those of texts that say more than it.
+    """
     covers = {hash_text(copy.text) for copy in copies if copy.match.relation == "repeats"}
     within = {hash_text(copy.text) for copy in copies if copy.match.relation == "says less"}
     return nonempty(**{REPEATS: nonempty(covers=sorted(covers), within=sorted(within))})

@@ -1,4 +1,7 @@
-"""Show a fact once, although learning has stored it in other words for other metadata (`learning/copies.py`)."""
+"""Show a fact only once, even if it is stored in several wordings.
+
+Learning keeps a separate memory when a fact is repeated with different metadata (see `learning/copies.py`).
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from mnemolog.domain.ports.queries import MemoryRow, is_edited
 
 
 def find_covered(memories: Sequence[MemoryRow]) -> set[str]:
-    """Return the ids of the memories that say nothing beyond another one of these."""
+    """Return the ids of the memories that are redundant, because another of these memories says at least as much."""
     marks = {row["id"]: mark for row in memories if (mark := _read_mark(row))}
     if not marks:
         return set()
@@ -28,7 +31,10 @@ def find_covered(memories: Sequence[MemoryRow]) -> set[str]:
 
 
 def _read_mark(row: MemoryRow) -> dict[str, list[str]]:
-    """Return a memory's mark, unless a caller may have changed its text or the mark."""
+    """Return the hashes of the other wordings that were recorded when a memory was learned.
+
+    The result is empty if a caller wrote or edited the memory, since its text or metadata may no longer be as learned.
+    """
     mark = read_metadata(row, REPEATS) if "learned" in row and not is_edited(row) else None
     if not isinstance(mark, dict):
         return {}

@@ -94,8 +94,7 @@ def label_containers(
 ) -> LabelledPage:
     """Replace a page's container tags with label lines.
 
-    With `by_paragraph`, steps are unnumbered and a label may include a
-    description.
+    With `by_paragraph`, steps are unnumbered and a label may include a description.
     """
     text = text.replace(LABEL_SIGN, "").replace(NUMBER_SIGN, "")
     rewriter = _Rewriter(text, is_mdx=is_mdx, by_paragraph=by_paragraph)
