@@ -181,8 +181,8 @@ def written_with_attributes(story):
 
     story.create(thing, request)
     story.expect.has(thing.fact, _REMEMBERED)
-    story.expect.has(thing.tool, View.LIST | View.STORE)
-    story.expect.never(thing.tool, View.MODELS & ~View.LIST)
+    story.expect.has(thing.tool, View.STORE)
+    story.expect.never(thing.tool, View.MODELS)
 
 
 def written(story):
