@@ -37,12 +37,12 @@ PUBLIC_CALLS = [
 """Only the sync client is listed, because the async client sends the same requests."""
 EXCUSED_CALLS = {
     "Memory": "answers changes conversations export get get_message history iterate origin people preview_retention"
-    " receipt retention wait_indexed wait_visible",
+    " receipt retention sum_events sweep wait_indexed wait_visible",
     "Conversation": "context",
     "Session": "",
     "Turn": "describe_tools mark_cache resume",
 }
-"""Calls that need no example, because they store nothing."""
+"""Calls that need no example, because they store nothing. The stories run `sweep` through their store instead."""
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from mnemolog import SessionEvent, TurnEvent
+from mnemolog import Memory, SessionEvent, TurnEvent
 from mnemolog.audit.past import state_reading
 from mnemolog.client import Invalid
 from mnemolog.client.publishing import _ClientConnection
@@ -262,3 +262,15 @@ def test_an_import_stops_at_a_rejected_event_or_message_and_a_second_run_complet
 
     assert not memory.import_person(export, user=f"{user}2").problems
     assert read_copy() == (texts, texts)
+
+
+def test_a_moved_memory_keeps_the_date_of_each_text(tmp_path):
+    with Memory(tmp_path / "old") as old, Memory(tmp_path / "new") as new:
+        old.add("Ann lives in Bonn.", user="ann", key="home", created="2019-01-01")
+        new.import_person(old.export(user="ann"), user="ann")
+        old.add("Ann lives in Rome.", user="ann", key="home", created="2020-02-02")
+        for user in ("ann", "copy"):
+            new.import_person(old.export(user="ann"), user=user)
+            (moved,) = new.export(user=user)["memories"]
+            assert [change["created"][:4] for change in moved["history"]] == ["2019", "2020"]
+            assert (moved["content"], moved["created"][:4]) == ("Ann lives in Rome.", "2020")
