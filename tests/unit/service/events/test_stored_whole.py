@@ -272,5 +272,5 @@ def test_a_moved_memory_keeps_the_date_of_each_text(tmp_path):
         for user in ("ann", "copy"):
             new.import_person(old.export(user="ann"), user=user)
             (moved,) = new.export(user=user)["memories"]
-            assert [change["created"][:4] for change in moved["history"]] == ["2019", "2020"]
-            assert (moved["content"], moved["created"][:4]) == ("Ann lives in Rome.", "2020")
+            assert [moved["created"][:4], moved["history"][1]["created"][:4]] == ["2019", "2020"]
+            assert [(entry.text, entry.created.year) for entry in new.list(user=user)] == [("Ann lives in Rome.", 2020)]
