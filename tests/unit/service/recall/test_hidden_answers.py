@@ -181,3 +181,31 @@ def test_a_late_reply_does_not_bring_back_a_forgotten_user(memory, user):
     with pytest.raises(NotFound):
         chat.add("assistant", ECHO, given=context)
     assert list(chat.messages()) == []
+
+
+@pytest.mark.parametrize("was_private", [True, False])
+def test_rewording_a_private_memory_reveals_neither_text(memory, user, was_private):
+    question, old, new = "Which animals am I allergic to?", "I'm allergic to reptiles.", "I'm allergic to penicillin."
+    entry = memory.add(old, user=user, metadata={"private": was_private})
+    finish_turn(memory, user, question, old, None if was_private else PUBLIC)
+    finish_turn(memory, user, EGG, HARMLESS, PUBLIC)
+    memory.update(entry.id, text=new, metadata={"private": True})
+
+    assert f"{old} [since changed: {new}]" in memory.context(question, user=user).text
+    filtered = memory.context(question, user=user, where=PUBLIC).text
+    assert old not in filtered
+    assert new not in filtered
+    assert HARMLESS in recall(memory, user, EGG, where=PUBLIC)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_filtered_turn_does_not_publish_what_it_repeats_from_its_chat(memory, user, is_deleted):
+    entry = memory.add(SECRET, user=user, metadata={"private": True})
+    finish_turn(memory, user, QUESTION, ECHO, None)
+    finish_turn(memory, user, "Say that again.", ECHO, PUBLIC)
+    finish_turn(memory, user, EGG, HARMLESS, PUBLIC)
+    if is_deleted:
+        memory.delete(entry.id)
+
+    assert "zanzibar" not in recall(memory, user, QUESTION, where=PUBLIC)
+    assert HARMLESS in recall(memory, user, EGG, where=PUBLIC)
