@@ -1,4 +1,4 @@
-"""`mnemolog events --count-by` and `--sum`: print how many events each group has, or the sum of a number in them."""
+"""`mnemolog events --count-by` and `--sum`: print each group's event count, or the sum of a numeric field."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Count events by group, and add up a number in them, in the same bounded scan that lists them.
+"""Count events or sum a numeric field by group, using the same bounded scan that lists events.
 
 No counters are stored. Counts therefore always agree with the listed events, and never include erased ones.
 """

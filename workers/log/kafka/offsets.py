@@ -203,9 +203,10 @@ class _Votes:
 
 
 async def _confirm(client: Client, votes: _Votes) -> bool:
-    """Ask the replicas, and return whether they confirm every leader in one of the two ways that the module lists.
+    """Ask the replicas who leads each partition, and return whether they confirm all the expected leaders.
 
-    If they do not, any replaced broker is reported to the rest of the process.
+    A leader needs a majority of the replicas or, if too few respond, every live in-sync replica. The module docstring
+    has the exact rules. If a leader is not confirmed, any replaced broker is reported to the rest of the process.
 
     1. Ask all followers, except those that were silent recently, and give them time to object.
     2. While a partition is undecided, ask its leader and then the silent followers, one at a time.
