@@ -11,7 +11,7 @@ from mnemolog.domain.aggregates.verdicts import JudgeAnswers
 from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.events import cloud_event
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.extras import WHERE
+from mnemolog.domain.values.extra_keys import WHERE
 from mnemolog.service.bus import CommandBus
 
 pytestmark = pytest.mark.unit
