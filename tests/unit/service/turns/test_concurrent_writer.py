@@ -13,10 +13,10 @@ pytestmark = pytest.mark.unit
 def test_a_message_stored_concurrently_before_the_question_is_in_the_prompt(monkeypatch):
     store_messages = use_cases.store_messages
 
-    async def let_another_writer_in_first(ports, ctx, conversation, messages):
+    async def let_another_writer_in_first(ports, ctx, conversation, messages, **options):
         theirs = NewMessage(role="assistant", text="The shop has closed.")
         await store_messages(ports, Context(ctx.principal), conversation, [theirs])
-        return await store_messages(ports, ctx, conversation, messages)
+        return await store_messages(ports, ctx, conversation, messages, **options)
 
     with Memory(":memory:", model="hashing") as memory:
         talk = memory.conversation("chat", user="ann")
