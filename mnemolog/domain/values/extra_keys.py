@@ -1,6 +1,6 @@
-"""Name the metadata keys under which a command's extras are shown.
+"""Name the metadata keys that mnemolog adds, such as those for a command's extras.
 
-They are kept apart from the models in `extras.py`, because the client needs them and must start without pydantic.
+They have a module of their own, because the client and the hooks need them and must start without heavy imports.
 """
 
 from __future__ import annotations
@@ -14,6 +14,11 @@ SYSTEM: Final = "mnemolog.system"
 """The metadata key under which a replay shows the system messages that were published with a message."""
 WHERE: Final = "mnemolog.where"
 """The metadata key for the filter that a question was asked with, or that recalled all of an answer's sources."""
+UNCOPIED = "mnemolog.uncopied"
+"""Lists the metadata keys that were too large for a learned memory to inherit, or is true if that list is too long.
+
+Their values are unknown. If they counted as missing, a filter that excludes the message would let its memory through.
+"""
 
 
 def find_common_filter(recalled: Iterable[object]) -> dict[str, Any] | None:

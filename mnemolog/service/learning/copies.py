@@ -12,7 +12,8 @@ from dataclasses import dataclass
 
 from mnemolog.domain.chat.bookkeeping import REPEATS, drop_marks, hash_text
 from mnemolog.domain.integrity.canonical_json import canonical
-from mnemolog.domain.values.conditions import COMBINED, UNCOPIED
+from mnemolog.domain.values.conditions import COMBINED
+from mnemolog.domain.values.extra_keys import UNCOPIED
 from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.service.learning.links import Match
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mnemolog.domain.chat import bookkeeping
-from mnemolog.domain.values.conditions import UNCOPIED
+from mnemolog.domain.values.extra_keys import UNCOPIED
 
 
 @pytest.mark.parametrize(("excess", "keys"), [(0, ["note"]), (1, [UNCOPIED])])
