@@ -63,7 +63,8 @@ def test_guarantee_3_a_retry_through_either_gateway_is_stored_once_and_whole_aft
         for user, events, subjects in (("ann", 2, 0), ("bo", 1, 0), ("kim", 1, 3)):
             past = memory.replay(user=user)
             assert (len(past.events), len(past.messages), len(past.memories)) == (events, 1, 1)
-            assert (repr(past).count(SUBJECT), POLICY in repr(past)) == (subjects, user == "kim")
+            stored = repr([past.events, past.messages, [entry.cloudevent for entry in past.memories]])
+            assert (stored.count(SUBJECT), POLICY in stored) == (subjects, user == "kim")
         assert_audit_passed(stack.run("audit", "verify", "--jobs", "1"))
 
 
