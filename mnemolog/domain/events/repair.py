@@ -82,8 +82,8 @@ class RepairSelection:
         if missing:
             return f"with no {' or '.join(missing)} (perhaps this sender's)"
 
-        if str(event.get("type")) not in PLAIN_EVENTS:
-            return "of this sender with a misspelt or other type"
         if reason != _NO_QUESTION and not reason.startswith(_BAD_FORM):
             return f"of this sender rejected as {reason.partition(':')[0]}"
+        if str(event.get("type")) not in PLAIN_EVENTS:
+            return "of this sender with a misspelt or other type"
         return ""

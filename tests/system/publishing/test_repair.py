@@ -144,8 +144,8 @@ def test_dead_letter_export_is_filtered_by_sender_and_event_type(cluster, tmp_pa
     assert [event["id"] for event in events] == ["turn", "event", "base64", "nan", "binary"]
     assert all(event["data"] == WRONG for event in events)
     assert (
-        "4 of this sender with a misspelt or other type, 2 of other senders, 1 with no tenant (perhaps this sender's),"
-        " 1 of this sender rejected as "
+        "3 of this sender with a misspelt or other type, 2 of other senders, 1 with no tenant (perhaps this sender's),"
+        " 1 of this sender rejected as invalid, 1 of this sender rejected as version-mismatch"
     ) in summary
     assert ", 1 unreadable\n" in summary
 
