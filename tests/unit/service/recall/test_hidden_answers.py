@@ -172,15 +172,29 @@ def test_a_memory_is_erased_although_the_sequencer_does_not_know_verdicts(memory
     assert memory.count(user=user) == 0
 
 
-def test_a_late_reply_does_not_bring_back_a_forgotten_user(memory, user):
-    memory.add(SECRET, user=user)
+@pytest.mark.parametrize("memories", [[SECRET], []], ids=["a returning user", "a first chat"])
+def test_a_late_reply_does_not_bring_back_a_forgotten_user(memory, user, memories):
+    for text in memories:
+        memory.add(text, user=user)
     chat = memory.conversation("chat", user=user)
     chat.add("user", QUESTION)
     context = chat.context(QUESTION)
+    assert len(context.items) == len(memories)
     assert memory.forget(user=user).done
-    with pytest.raises(NotFound):
-        chat.add("assistant", ECHO, given=context)
+    for _attempt in range(2):
+        with pytest.raises(NotFound):
+            chat.add("assistant", ECHO, given=context)
     assert list(chat.messages()) == []
+
+
+def test_a_greeting_with_an_empty_context_is_stored_for_a_new_or_a_forgotten_user(memory, user):
+    chat = memory.conversation("chat", user=user)
+    for _visit in range(2):
+        chat.add("assistant", "Hello.", given=chat.context("Hello."))
+        chat.add("user", EGG)
+        chat.add("assistant", HARMLESS, given=[])
+        assert [message.text for message in chat.messages()] == ["Hello.", EGG, HARMLESS]
+        assert memory.forget(user=user).done
 
 
 @pytest.mark.parametrize("was_private", [True, False])
