@@ -13,9 +13,10 @@ from functools import partial
 from typing import NamedTuple, cast
 
 from mnemolog.domain.aggregates.maintenance import EXTRACTION
-from mnemolog.domain.ports.queries import EventRow, Filter, SessionRow
+from mnemolog.domain.ports.queries import EventRow, Filter, MemoryRow, SessionRow
 from mnemolog.domain.references import resolve_participant
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import parse_id
 from mnemolog.domain.values.schema import Json
 from mnemolog.projections.person_records import EventRef
 from mnemolog.projections.scans import evaluate
@@ -79,6 +80,18 @@ async def find_extracted(ports: Ports, ctx: Context, events: Iterable[EventRef])
         histories = await ports.audits.read_memories(ctx.tenant, cited) if cited else {}
         extracted += [name for name, facts in histories.items() if cited[name] & _list_cited(facts)]
     return extracted
+
+
+async def cites_other_undo(ports: Ports, tenant: str, memory: MemoryRow, facts: Sequence[Fact], undo: str) -> bool:
+    """Return whether an extracted memory cites an event that an undo other than `undo` has withdrawn.
+
+    The later of two such undos finds the memory already retired, so reversing the earlier one must not restore it.
+    """
+    prefix, _, session = memory.get("key", "").rpartition("/")[0].partition("/")
+    if prefix != "session" or parse_id(session) != session:
+        return False
+    events = ports.people.finder.scan_events(tenant, session, sorted(_list_cited(facts)))
+    return any([row.get("withdrawn") and row.get("undo") != undo async for row in events])
 
 
 def _list_cited(facts: Sequence[Fact]) -> set[int]:

@@ -142,6 +142,33 @@ def test_an_undo_retires_what_was_extracted_from_its_events(app, is_hidden, filt
     assert list_texts() == ["6666", "tea"]
 
 
+def test_a_memory_stays_retired_while_another_undo_holds_one_of_its_events(app):
+    tenant = uuid.uuid4().hex
+    staff = app.connect(tenant)
+    strategy = {"type": "extract_memories", "trigger": {"eventCount": 100}}
+    space, session = open_session(staff, "fay", lifecycleStrategies=[strategy])
+    for text in ("tea", "6666"):
+        event = {"body": {"content": text}, "emitter": {"type": "user", "id": "fay"}}
+        expect(staff("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", event))
+    extractor = Context(Principal(tenant, ACTOR, rights=frozenset({"program"})))
+    fields = {"key": f"session/{session}/0", "metadata": {"session": session, "events": [0, 1]}}
+    app.run(app.services.call(extractor, "memories.add", {"user": "fay", "text": "tea 6666", **fields}))
+
+    def list_texts():
+        return [item["text"] for item in expect(staff("GET", "/memories?user=fay"))["items"]]
+
+    requests = [
+        {"since": "2020-01-01T00:00:00Z", "user": "fay", "where": {"body.content": text}} for text in ("tea", "6666")
+    ]
+    first, second = (expect(staff("POST", "/undo", request))["id"] for request in requests)
+    reversal = expect(staff("POST", "/undo", {"of": first}))
+    assert ([conflict["reason"] for conflict in reversal["conflicts"]], list_texts()) == (["echo"], [])
+
+    expect(staff("POST", "/undo", {"of": second}))
+    expect(staff("POST", "/undo", {"of": first}))
+    assert list_texts() == ["tea 6666"]
+
+
 def test_unnamed_programs_have_their_own_writers_but_share_retries(tmp_path, monkeypatch):
     def add(script, kind, **options):
         monkeypatch.setattr(sys, "argv", [script])
