@@ -22,7 +22,10 @@ def make_probe(agent: str, invoker: str) -> Undo:
 
 
 def is_probe(command: Command) -> bool:
-    """Return whether a command is a probe. Logs from 0.6.0 and earlier have probes of type `DeleteMessage`."""
+    """Return whether a command is a probe, which only asks whether its command id has been used.
+
+    In logs from 0.6.0 and earlier, probes have the type `DeleteMessage`.
+    """
     if isinstance(command, DeleteMessage):
         identifier = parse_id(command.target.message)
         return identifier is not None and time_in(identifier) == 0

@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.state import DecisionContext, SessionState, Stat
 
 
 def hash_mark(reader: StateReader, slot: int, fingerprint: str) -> bytes:
-    """Return the state key that holds the mark of the session name or memory key with this fingerprint."""
+    """Return the state key that stores how many numbers a session name or memory key has used."""
     return reader.hash("mark", str(slot), fingerprint)
 
 

@@ -39,8 +39,8 @@ def place(
             del entry["text"]
             entry["id"] = stored or new_copies[key]
         elif not stored:
-            # Only assign an id if the key is free. While a copy that is being erased still has the key, the text is
-            # stored without an id.
+            # Give the text an id, so that later turns can refer to it. If an older copy that is being erased still
+            # occupies the index key, the text is stored without an id instead.
             entry["id"] = new_copies[key] = f"{ids[nth]}/{number}"
         placed.setdefault(nth, []).append(entry)
     return placed

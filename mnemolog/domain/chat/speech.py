@@ -21,7 +21,8 @@ _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 _RECALLED = re.compile(
     r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
 )
-_RULES = re.compile(r"<user_rules note=[^<>]*>[^<]*</user_rules>")  # the pinned memories that hooks show as rules
+# Matches the block in which hooks show pinned memories to the model as rules.
+_RULES = re.compile(r"<user_rules note=[^<>]*>[^<]*</user_rules>")
 _REASONING_NAMES = "think|thinking|thought|reasoning"
 _REASONING_TAG = re.compile(rf"<(/?)(?:{_REASONING_NAMES})>", re.IGNORECASE)  # group 1 is "/" in a closing tag
 # Matches a `<think>` block, which may be unclosed, and captures its content.

@@ -29,7 +29,7 @@ def mark_draft(context: DecisionContext, draft: Draft) -> Draft:
 
 
 def mark_removal(draft: Draft, flag: Literal["expired", "keeps_searches"]) -> Draft:
-    """Set a flag on a draft if it removes a memory or message. Other drafts are returned unchanged."""
+    """Set a flag on a draft fact if that fact removes a memory or message. Other drafts are returned unchanged."""
     if isinstance(draft.payload, _Removal):
         return Draft(draft.stream, draft.subject, draft.payload.model_copy(update={flag: True}))
     return draft

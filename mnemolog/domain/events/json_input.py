@@ -39,13 +39,13 @@ _PLACES: dict[_Place, tuple[dict[str, _Place], _Place]] = {
 }
 """A state machine that tracks whether a value in a request came from the caller or from a model.
 
-Each place maps to a pair: the places that particular keys lead to, and the place that every other key leads to. For
-example, `body` in a request leads to the caller's data, and `arguments` leads to the model's.
+Each state maps to a pair: the next state for particular keys, and the next state for any other key. For example, a
+request's `body` contains the caller's data, whereas its `arguments` contain the model's.
 """
 
 
 class _Inexact(str):
-    """The text of a number that would be rounded."""
+    """The original text of a JSON number that cannot be stored as a float without rounding."""
 
     __slots__ = ()
 
@@ -56,7 +56,7 @@ def parse_input(raw: bytes | str) -> tuple[Any, int]:
 
 
 class _Members(list[tuple[str, Any]]):
-    """The members of a JSON object, including those with a repeated key."""
+    """A JSON object as a list of key-value pairs, so that duplicate keys are preserved."""
 
 
 def repeats_key(raw: bytes | str, *, within: str | None = None) -> bool:

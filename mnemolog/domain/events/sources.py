@@ -21,9 +21,9 @@ _MAX_CREDENTIALS = 10_000
 def ignores_source(command: Command) -> bool:
     """Return whether this command's id must be independent of the event's `source`.
 
-    This applies to messages, so that a reply can find a question sent from another source; `hash_source` tells their
-    sources apart instead. It also applies to a space without a deduplication key, which is routed by command id, so
-    that retries reach the same sequencer.
+    This is true for messages, so that a reply can find a question that was sent from another source. Their sources are
+    distinguished by `hash_source` instead. It is also true for creating a space without a deduplication key. That
+    command is routed by its id, and a retry must reach the same sequencer.
     """
     if isinstance(command, CreateSpace):
         return command.parts[0].deduplication_key is None

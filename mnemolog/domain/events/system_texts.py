@@ -11,8 +11,8 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT, FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import Json, Part, dump_given
 
 _MAX_DEPTH = 16
-_SPARE_BYTES = 8_000  # space reserved for a message's names, attributes and seal
-_ENTRY_BYTES = 200  # space reserved for an entry's role and id, or for the notice in a truncated text
+_SPARE_BYTES = 8_000  # Room for a message's names, attributes and seal.
+_ENTRY_BYTES = 200  # Room for a system message's role and id, or for the notice that its text was truncated.
 
 
 def prepare_system(sent: Sequence[Json], parts: Sequence[Part]) -> list[Json]:

@@ -31,7 +31,7 @@ _ID_FIELDS = ("memory", "message", "session", "space", "id")
 
 
 class Sender(NamedTuple):
-    """What a record claims about its origin. Attributes that are missing, withheld or not strings are None."""
+    """A record's origin, as stated by the record itself. Missing, withheld and non-string attributes are None."""
 
     source: str | None = None
     tenant: str | None = None
@@ -66,7 +66,7 @@ class Trace(NamedTuple):
 
 
 class PersonErasure(NamedTuple):
-    """The erasure of a user, with the ids of their `things`. Without a `user`, it covers the whole tenant.
+    """The erasure of a user, or of the whole tenant if `user` is None. `things` has the ids of the erased items.
 
     A data folder clears the erasure's command along with the user's other commands, so the user's name may be unknown.
     """
@@ -78,7 +78,7 @@ class PersonErasure(NamedTuple):
     is_cleared: bool = False
 
     def covers(self, trace: Trace) -> bool:
-        """Return whether a record's data belongs to what was erased."""
+        """Return whether this erasure applies to the data in a traced record."""
         if trace.sender.tenant not in {None, self.tenant} or trace.time > self.time:
             return False
         if self.is_cleared:
@@ -112,7 +112,8 @@ def trace_command(record: CommandRecord) -> Trace:
     value = None
     with suppress(ValueError, RecursionError):
         value = json.loads(record.value or b"")
-    # An erasure also covers the events that were waiting in the inbox, and became commands only afterwards.
+    # Use the time when the event arrived in the inbox. An erasure also covers events that were still waiting there, and
+    # only became commands later.
     arrival = InboxPosition.parse(headers.get(POSITION_HEADER, ""))
     attributes = [headers.get(name) for name in ("actor", "tenant", "ce_type", EVENT_ID)]
     trace = _make_trace(record, (arrival and arrival.time) or record.time, attributes, value)
@@ -140,7 +141,8 @@ def read_erasure(record: CommandRecord) -> PersonErasure | None:
         match decode_command(record).command:
             case ErasePerson(target=target, parts=(part,)) if not (part.extent and part.extent.tenant):
                 return erasure._replace(user=target.user, things=frozenset(map(own_id, part.things)))
-            # If the backlog names a user, the command belongs to a smaller deletion, such as that of one conversation.
+            # A backlog that names a user means a smaller deletion, such as that of one conversation, rather than a
+            # tenant's erasure.
             case ErasePerson(parts=(part,)) if (part.backlog or Backlog(ends=[0])).user is None:
                 return erasure
     return None
@@ -164,7 +166,7 @@ def _make_trace(record: CommandRecord, time: int, attributes: list[Any], data: o
 
 
 def _list_owners(data: object) -> frozenset[str]:
-    """Return the user that a plain event's data names, or the user and ids in the target of a command's data."""
+    """Return the user and item ids that a record's `data` refers to, whether it is a plain event or a command."""
     if not isinstance(data, dict):
         return frozenset()
     target = data.get("target")

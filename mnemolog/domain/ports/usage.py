@@ -293,5 +293,5 @@ def find_erased_queries(record: FactRecord) -> UsageFilter | None:
 
 
 def drop_queries(record: UsageRecord, matches: Callable[[str], bool] = lambda _: True) -> UsageRecord:
-    """Return a record without the queries that match. By default, all do."""
+    """Return a copy of a usage record without the queries that `matches` selects. By default, all are removed."""
     return replace(record, queries=tuple(query for query in record.queries if not matches(query)))

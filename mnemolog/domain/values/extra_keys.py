@@ -1,6 +1,6 @@
-"""Name the metadata keys that mnemolog adds, such as those for a command's extras.
+"""The metadata keys that mnemolog itself adds, such as the key for a CloudEvent's attributes.
 
-They have a module of their own, because the client and the hooks need them and must start without heavy imports.
+They are in a separate module because the client and the hooks need them, and must start without heavy imports.
 """
 
 from __future__ import annotations
@@ -9,20 +9,25 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 CLOUD_EVENT: Final = "mnemolog.cloudevent"
-"""The metadata key for the attributes of the CloudEvent that added an event, or that began with a message."""
+"""The metadata key for a CloudEvent's attributes. It is set on the event, or on the first message of a turn."""
 SYSTEM: Final = "mnemolog.system"
 """The metadata key under which a replay shows the system messages that were published with a message."""
 WHERE: Final = "mnemolog.where"
-"""The metadata key for the filter that a question was asked with, or that recalled all of an answer's sources."""
+"""The metadata key for a `where` filter.
+
+On a question, it is the filter that the question was asked with. On an answer, it is the filter that was used to recall
+all of the answer's sources.
+"""
 UNCOPIED = "mnemolog.uncopied"
 """Lists the metadata keys that were too large for a learned memory to inherit, or is true if that list is too long.
 
-Their values are unknown. If they counted as missing, a filter that excludes the message would let its memory through.
+Filters must treat these keys' values as unknown rather than missing. Otherwise, a filter that excludes a message could
+still match the memory that was learned from it.
 """
 
 
 def find_common_filter(recalled: Iterable[object]) -> dict[str, Any] | None:
-    """Return the `where` that all of these contexts or items were recalled with, or None if none of them has one.
+    """Return the `where` filter that these recalled contexts or items have in common, or None if none has a filter.
 
     If their filters differ, return the empty filter, because no single filter is known to hold for all of them.
     """

@@ -54,7 +54,9 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _find_origin(record: FactRecord) -> tuple[str, ...]:
-    """Return the arguments that `_name_lists` needs for a record. Consecutive facts often have the same ones.
+    """Return a record's stream, slot, actor and type, which are the arguments of `_name_lists`.
+
+    Consecutive facts often have the same values.
 
     For a tombstone, only the stream is returned, because it has no headers.
     """

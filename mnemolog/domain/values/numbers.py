@@ -19,9 +19,10 @@ class InexactNumber(ValueError):
 
 
 def parse_or_keep(text: str) -> float | str:
-    """Parse a JSON number with a fraction or exponent. Return the text unless a double reproduces all its digits.
+    """Parse a JSON number with a fraction or exponent as a float, or return its text if that would lose digits.
 
-    For example, 0.10000000000000001 is how some languages print 0.1, but 1.000000000000000001 would become 1.0.
+    For example, 0.10000000000000001 is accepted, because that is how some languages print 0.1. But 1.000000000000000001
+    stays as text, because it would become 1.0.
     """
     value = float(text)
     if (len(text) <= _SAFE_CHARACTERS and "e" not in text.lower()) or repr(value) == text:
@@ -39,7 +40,7 @@ def parse_or_keep(text: str) -> float | str:
 
 
 def parse_exact(text: str) -> float:
-    """Parse a number like `parse_or_keep`. Raises InexactNumber instead of keeping the text."""
+    """Parse a number like `parse_or_keep`, but raise InexactNumber if it would be rounded."""
     value = parse_or_keep(text)
     if isinstance(value, str):
         raise InexactNumber

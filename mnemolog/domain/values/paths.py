@@ -2,8 +2,8 @@
 
 1. A path continues in every item of a list, and a number also selects one item.
 2. A key may contain dots, so "a.b.c" leads to the 1 in both {"a": {"b.c": 1}} and {"a.b": {"c": 1}}.
-3. A path with dots can be read in several ways, but each node is visited at most once. All readings are tracked
-   together in a bit set, where bit n means that n steps of the path have been matched.
+3. A path with dots can therefore match in several ways, but each node is visited at most once. All partial matches are
+   tracked together in a bit set, where bit n means that n steps of the path have been matched.
 """
 
 from __future__ import annotations
@@ -16,16 +16,19 @@ Scalar = str | int | float | bool | None
 _POSITION = re.compile(r"[0-9]{1,9}")  # the "0" of "body.tool_calls.0.id"
 _CONTAINERS = (dict, list)
 _Visit = tuple[Any, int, int]
-"""A node, with two bit sets: the readings that matched a step to reach it, and those inherited from its parent."""
+"""A node to visit, with two bit sets of partial path matches.
+
+The first has the matches that consumed a step to reach this node, and the second those inherited from its parent.
+"""
 
 
 def is_position(step: str) -> bool:
-    """Return whether a step of a path can select an item of a list."""
+    """Return whether a path step is a list index, such as the 0 in `calls.0.id`."""
     return _POSITION.fullmatch(step) is not None
 
 
 class Path:
-    """A parsed path. With `into_objects`, it also leads to everything below an object at its end."""
+    """A parsed dotted path. With `into_objects`, a path that ends at an object selects everything inside it."""
 
     def __init__(self, text: str, *, into_objects: bool = False) -> None:
         steps = text.split(".")
@@ -76,7 +79,7 @@ class Path:
                 yield value, arrived, passing
 
     def _select_items(self, node: list[Any], arrived: int) -> dict[int, int]:
-        """Map the positions in a list that the path selects by number to the readings that continue there.
+        """Find the list items that the path selects by index, and map each index to its bit set of partial matches.
 
         In a list of lists, a number selects an item of the outer list only.
         """

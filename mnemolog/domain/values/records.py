@@ -59,8 +59,8 @@ START = Position(0, 0)
 class CommandRecord:
     """A `memory.commands` record. `offset` and `time` (µs) are 0 until the log sets them.
 
-    `meant` caches the envelope if this process created the record, so that the sequencer need not parse the value. The
-    field is not stored.
+    If this process created the record, `meant` caches its envelope, so that the sequencer need not parse the value.
+    That field is not stored.
     """
 
     key: str
@@ -86,7 +86,8 @@ def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]
     ]
 
 
-@dataclass(slots=True)  # Records are never changed, but a frozen class takes four times as long to create.
+# The class is not frozen, although records never change, because a frozen class takes four times as long to create.
+@dataclass(slots=True)
 class FactRecord:
     """A record of `memory.facts`: a fact, a tombstone (`value` is None), or the control record (`CONTROL_KEY`).
 

@@ -1,4 +1,7 @@
-"""The rules for reports on events. A server applies them to each part of a report, and a client to the whole."""
+"""Shared rules for counting and summing events by group.
+
+A server applies them to each partial result, and a client applies them to the combined result.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ TOO_MANY_GROUPS = (
 
 
 def is_path(group: str) -> bool:
-    """Return whether a group's name is a path into an event's body or metadata."""
+    """Return whether events are grouped by a path such as `body.tool`, rather than by a built-in field."""
     return group.startswith(("body.", "metadata."))
 
 

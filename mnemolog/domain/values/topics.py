@@ -53,7 +53,10 @@ class Topic:
     optional: bool = False
     """Whether a deployment works without this topic."""
     kept_by: Mapping[str, str] = field(default_factory=dict)
-    """The values needed to prevent lost records or wrong timestamps. The one for `retention.ms` is a minimum."""
+    """The topic settings that are required to prevent lost records or wrong timestamps.
+
+    The value for `retention.ms` is a minimum.
+    """
 
 
 def find_lossy_settings(kept_by: Mapping[str, str], actual: Mapping[str, str]) -> dict[str, str]:

@@ -150,7 +150,7 @@ def link_approvals(items: Iterable[Item]) -> dict[str, str]:
 def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
     """Pair tool calls with their results in the same reply. Calls that the provider runs are skipped."""
     own_calls: list[Item] = []
-    results: dict[int, Item] = {}  # by the call's index in `own_calls`
+    results: dict[int, Item] = {}  # Keyed by the call's index in `own_calls`.
     # Maps each key from `get_key` to the indexes of the calls that are still waiting for a result.
     waiting: dict[str, deque[int]] = defaultdict(deque)
 

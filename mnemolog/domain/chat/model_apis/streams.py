@@ -26,7 +26,7 @@ _LAST_EVENTS = {
     "response.completed": ("response.created", "response.output_text.delta"),  # OpenAI's Responses
     "messageStop": ("messageStart", "contentBlockDelta"),  # Bedrock
 }
-"""Maps the event that must end a stream to the events that identify the stream's protocol."""
+"""Maps each streaming protocol's final event to the earlier events by which we recognise that protocol."""
 
 
 class MessageBreaks:
