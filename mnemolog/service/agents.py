@@ -18,7 +18,10 @@ Kind = Literal["memories", "messages"]
 
 
 async def list_scopes(ports: Ports, kind: Kind, own: Scope, also: Sequence[str], *, all_agents: bool) -> list[Scope]:
-    """Return the scopes to search, the caller's own first. Raises ServiceError if there are too many."""
+    """Return one search scope for each agent to search, starting with the caller's own agent.
+
+    Raises ServiceError if there are too many agents.
+    """
     limit = MOST_SEARCHED_AGENTS + 1
     agents = await ports.queries.list_agents(own.tenant, kind, own.invoker, limit) if all_agents else also
     if len(agents) > MOST_SEARCHED_AGENTS:

@@ -25,8 +25,8 @@ class Failure(StrEnum):
     FORBIDDEN = "forbidden"
     LATE = "late"  # The call has timed out, but its write may still take effect.
     AWAY = "away"  # Something that the call needs is unavailable.
-    NETWORK_DISK = "network-disk"  # The data folder takes no writes, so clients must not retry.
-    BROKEN = "broken"  # an internal error
+    NETWORK_DISK = "network-disk"  # The data folder is on a network disk, so retrying a write cannot help.
+    BROKEN = "broken"  # An internal error has occurred.
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
     START_AGAIN = "start-again"  # A change feed cursor refers to history that is no longer in the log.
@@ -62,7 +62,11 @@ STATUS: Mapping[Reason | Failure, int] = {
 
 
 class Lag(TypedDict):
-    """Why a plan cannot be made yet: records before its `cutoff` are still `waiting` in a `stage`."""
+    """Explains why a plan cannot be made yet.
+
+    `waiting` counts the records before the plan's `cutoff` that are still unprocessed in `stage`, the inbox or the
+    views.
+    """
 
     stage: str
     waiting: int
@@ -72,7 +76,8 @@ class Lag(TypedDict):
 class ProblemDetails(TypedDict):
     """An error as JSON (RFC 9457). `existing` is the id of the entity that causes a conflict.
 
-    If a plan has to wait for a `stage`, `inbox` or `views`, `waiting` counts the records. Retry it with the `cutoff`.
+    If a plan has to wait for the workers, `stage` is `inbox` or `views`, and `waiting` counts the unprocessed records.
+    Send the `cutoff` back when you retry.
     """
 
     type: str

@@ -186,7 +186,7 @@ class Recorder:
     def forget_queries(
         self, usage_filter: UsageFilter, drop: Callable[[UsageRecord], UsageRecord] = drop_queries
     ) -> None:
-        """Remove queries from the matching records with `drop`, and keep their counts."""
+        """Apply `drop` to the matching usage records to remove their search queries. The counts are kept."""
         with self.writing, self._lock:
             for series, open_record in list(self._rolling.items()):
                 if open_record.queries and usage_filter.fits(open_record.snapshot()):

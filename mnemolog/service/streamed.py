@@ -55,9 +55,9 @@ async def encode_result(result: Result) -> bytes:
 
 
 async def encode_page(name: str, items: Sequence[bytes], fields: Mapping[str, Any]) -> Chunks:
-    """Yield a JSON object that has the encoded `items` under `name`, followed by `fields`, which must not be empty.
+    """Yield a page as JSON, with the encoded `items` in a list called `name`, followed by the non-empty `fields`.
 
-    A large page is yielded in pieces, because the gateway would copy a single piece several times.
+    A large page is yielded in chunks, because the gateway would otherwise copy the whole page several times.
     """
     start = b"{%b:[" % to_json(name)
     pieces = list(pack(items, _PAGE_CHUNK_BYTES, len)) or [[]]

@@ -22,7 +22,8 @@ def _list_types(value: object, validate: ValidatorFunctionWrapHandler) -> list[s
     if isinstance(value, str) and (match := _LIST_AS_TEXT.fullmatch(value)):
         with suppress(json.JSONDecodeError, RecursionError):
             names = validate(json.loads(value.replace(match[1], '"')))
-            # A type could itself be named like a list, so also match the whole text if it is a valid name.
+            # A type's name could itself look like a list, such as `["a"]`, so also match the whole text if it is a
+            # valid name.
             with suppress(ValidationError):
                 names.append(_ONE_TYPE.validate_python(value))
             return list(dict.fromkeys(names))

@@ -21,7 +21,7 @@ from mnemolog.service.context import Principal
 from mnemolog.service.errors import not_found_error
 
 _PUBLISHED = (AddMemory, PutMemory, AddMessage, AddMessages, AddEvent)
-"""The commands that the four plain event types stand for. `Publisher` sends them in this form."""
+"""The commands that correspond to the four plain event types. `Publisher` sends those events as these commands."""
 
 
 def limit_to_adding(principal: Principal, command: Command) -> Command:
@@ -37,7 +37,7 @@ def limit_to_adding(principal: Principal, command: Command) -> Command:
     if not (isinstance(command, PutMemory) and principal.has_limit("appender")):
         return command
 
-    # With an expected version of 0, the sequencer rejects a key that exists.
+    # Set the expected version to 0, so that the sequencer rejects the command if the key already exists.
     principal.require_writing(only_adds=not command.target.expected)
     return command.model_copy(update={"target": command.target.model_copy(update={"expected": 0})})
 
@@ -92,7 +92,7 @@ async def require_own_agent(
 
 
 def _list_session_agents(command: Command) -> list[str | None]:
-    """Return the agents that a command names as the senders of events. None means that it changes shared data."""
+    """Return the agents that a session command writes events as. A None entry means that it changes shared data."""
     match command:
         case AddEvent():
             return [event.agent for event in command.parts]

@@ -29,13 +29,16 @@ class Logins(UseCases):
         return await self.ports.queries.find_client(identifier, accept)
 
     async def sign_out(self, principal: Principal, sign_in: str) -> None:
-        """End a sign-in to the console, on every gateway. Raises ServiceError if that was not recorded."""
-        # Drop the caller's user and limits, because even a read-only credential may sign out.
+        """Sign out of a console session, on every gateway.
+
+        Raises ServiceError if the sign-out could not be recorded.
+        """
+        # Sign out without the caller's restrictions, because even a read-only credential must be able to sign out.
         ctx = Context(Principal(principal.tenant, principal.actor))
         await self.ports.bus.send(ctx, SignOut(target=SignInTarget(sign_in=sign_in)))
 
     async def is_signed_out(self, tenant: str, sign_in: str) -> bool:
-        """Return whether a sign-in to the console was ended."""
+        """Return whether the user has signed out of this console session."""
         return await self.ports.queries.is_signed_out(tenant, sign_in)
 
     def record_use(self, tenant: str, actor: str) -> None:

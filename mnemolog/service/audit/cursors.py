@@ -49,7 +49,7 @@ def cursor(places: Sequence[int | Place]) -> str:
 
 
 def follow_partition(places: Sequence[Place], partition: int) -> Callable[[Place], str]:
-    """Return a function that builds the whole cursor from one partition's position, with the others held fixed."""
+    """Return a function that formats a cursor, given a new position for one partition. The others keep theirs."""
     before = "".join([f"{place}." for place in places[:partition]])
     after = "".join([f".{place}" for place in places[partition + 1 :]])
     return lambda place: f"{before}{place}{after}"

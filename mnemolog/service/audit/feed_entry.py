@@ -55,7 +55,7 @@ class FeedReceipt(TypedDict):
 
 
 class FeedMeaning(TypedDict):
-    """What an erasure, a deletion or a legal hold means, for display. It describes the whole fact."""
+    """Describes the effect of an erasure, a deletion or a legal hold, for display. It covers the whole fact."""
 
     action: Annotated[
         Literal["erased", "expired", "deleted", "hidden", "held", "released", "bookkeeping"],

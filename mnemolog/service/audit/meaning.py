@@ -59,16 +59,17 @@ def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bo
 
 
 def name_deletion_rows(headers: Mapping[str, str]) -> Sequence[str]:
-    """Return the keys of the rows that exist while a fact's hidden event, session or space awaits erasure."""
+    """Return the keys of the rows that show whether a fact's event, session or space is still awaiting erasure."""
     tenant, stream, subject = headers["tenant"], headers["stream"], headers["ce_subject"]
     item = name_item(stream, subject)
-    if item == "event":  # An event keeps its row until it is erased.
+    # A deleted event keeps its row until it is erased, so check that row.
+    if item == "event":
         return [keys.event(tenant, own_id(stream), sequence_of(subject))]
     return [keys.hidden_key(tenant, item, own_id(stream))] if item in {"session", "space"} else []
 
 
 def name_kinds(entry: HistoryEntry, payload: Payload | None) -> set[str]:
-    """Return the values of the `what` filter that match an entry."""
+    """Return the names by which the feed's `what` filter can select this entry."""
     return {entry.what, RELEASED} if isinstance(payload, PersonErased) and payload.ends == "hold" else {entry.what}
 
 

@@ -29,7 +29,7 @@ def describe_event_row(
 ) -> dict[str, Any]:
     """Return the fields of an `UndoItem` for an event. `session` is the session's id, and `name` is its name.
 
-    If the event contains the text `wanted`, that part is shown.
+    If the event contains the text `wanted`, the excerpt shows that part.
     """
     emitter = row["emitter"]
     return {
@@ -54,7 +54,7 @@ def get_name(session: SessionRow) -> str | None:
 
 
 def format_handle(session: SessionRow) -> str:
-    """Return the Python expression for a named session."""
+    """Return Python code that refers to a named session, such as `memory.session('s', user='ann')`, for a warning."""
     return f"memory.session({session['deduplication_key']!r}, user={session['participants'][0]!r})"
 
 

@@ -17,7 +17,10 @@ from mnemolog.service.ports import Ports
 
 
 async def warn_about_search_texts(ports: Ports, ctx: Context, user: str, text: str) -> list[str]:
-    """Return a warning if recorded searches contain a text, for a plan that would otherwise seem to erase nothing."""
+    """Return a warning if the user's recorded searches contain a text.
+
+    Without it, a plan that matches only those searches would seem to erase nothing.
+    """
     records = await ports.find_searches(_select(ctx, user))
     phrase = Phrase(text)
     count = sum(phrase.is_in(query) for record in records for query in record.queries)

@@ -41,9 +41,11 @@ class _Session(NamedTuple):
 async def find_matching(
     ports: Ports, tenant: str, request: UndoRequest, events: Iterable[EventRef]
 ) -> dict[EventRef, bool]:
-    """Map the events that match a request to whether they are withdrawn. Raises ServiceError for an invalid `where`.
+    """Return the events that match a request, each mapped to whether it is already withdrawn.
 
     Withdrawn events are included, so that the retry of an interrupted undo derives the same undo id.
+
+    Raises ServiceError if `where` is invalid.
     """
     where = parse_where(tenant, request.where, EVENT_FIELDS)
     matching = {}

@@ -149,7 +149,7 @@ class ErasureRecorder:
         if pending is None:
             return None
         extent, backlog = pending
-        # Skip the credential's limits, because the guard has already allowed the deletion.
+        # Ignore the credential's write limits here, because the guard has already allowed the deletion.
         unlimited = Context(ctx.principal).lift_limit()
         erasure_id, _ = await self.begin(unlimited, NOBODY, extent, records=None, backlog=backlog)
         return erasure_id

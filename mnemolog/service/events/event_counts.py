@@ -118,7 +118,10 @@ def _check_path(path: str, expected: str) -> None:
 
 
 class EventCounts(ResultModel):
-    """Partial sums. Repeat the request with `next` as `after` until it is null, and add up each group's figures."""
+    """Partial counts and sums for each group.
+
+    To get the totals, repeat the request with `next` as `after` until `next` is null, and add up the results.
+    """
 
     items: list[dict[str, Scalar]] = Field(
         description="each group's values of `by`, and its `count`. With `sum`, also the `sum`, how many `numbers` it"
@@ -169,7 +172,7 @@ class _Report:
             group.not_numbers += not_numbers
 
     def _read_numbers(self, document: dict[str, Any]) -> tuple[list[float], int]:
-        """Return the numbers at the summed path, and how many other values it leads to. Null counts as missing."""
+        """Return an event's numbers at the summed path, and a count of the other values there, ignoring nulls."""
         values = self._summed and self._summed.find(document)
         # None means that the path does not exist. An empty list means that it ends at an object or at an empty list,
         # which counts as one value that is not a number.
@@ -205,7 +208,10 @@ class _Report:
 async def count_matches(
     queries: StoreQueries, selection: EventSelection, request: EventCountQuery
 ) -> tuple[EventCounts, int]:
-    """Count the matches up to one request's scan limit, and return the groups and the total. Raises ServiceError."""
+    """Count matching events until the request's scan limit is reached. Raises ServiceError.
+
+    Returns the counts by group, and the total number of events counted.
+    """
     search = await open_search(queries, selection, 2 * MAX_LIMIT)
     report = _Report(request.by.split(",") if request.by else [], request.sum)
     cursor = await visit_matches(search, report.add)

@@ -37,20 +37,20 @@ _Item = TypeVar("_Item")
 
 
 class Search(NamedTuple, Generic[_Item]):
-    """The source of a query's candidates, and the condition that they must meet."""
+    """Describes a query: how to read the candidate items, and the condition that they must meet."""
 
     read: Callable[[int], Awaitable[Iterable[Candidate[_Item]] | None]]
-    """Returns up to the given number of further candidates, or None at the end."""
+    """A function that reads up to the given number of further candidates, and returns None at the end."""
     where: Condition | None
     describe: Callable[[_Item], Mapping[str, Any]]
-    """Returns the fields that `where` applies to."""
+    """A function that returns an item's fields, for testing against `where`."""
     cursor_format: str = "{score}.{id}"
 
 
 async def visit_matches(
     search: Search[_Item], visit: Callable[[_Item], object], limit: int | None = None
 ) -> str | None:
-    """Call `visit` for each match, until `limit` or the limit on work. Return the cursor if more may follow.
+    """Call `visit` for each match, and return a cursor if the scan stopped early.
 
     The scan stops after `limit` matches, or when the request has used up its budget. A row costs its size in bytes
     times the number of comparisons. Skipped rows count too, so that a filter with few matches cannot scan forever.

@@ -88,7 +88,7 @@ async def open_search(
 
 
 def parse_sequence(filters: EventFilters) -> int | None:
-    """Return the `after` of a query within one session. Raises ServiceError."""
+    """Parse the cursor of a query within one session, which is a sequence id. Raises ServiceError."""
     return parse_request(AfterSequence, {"after": filters.after}).after
 
 

@@ -52,7 +52,9 @@ class Imported(ResultModel):
 
 
 class Write(NamedTuple):
-    """The steps that store one entity atomically. `adds` is its kind if it is new, and `label` names it in errors.
+    """The steps that import one item atomically.
+
+    `adds` is the item's kind if the item is new, and `label` names the item in error messages.
 
     For an event or a message, `series` names the session or conversation that it is appended to.
     """
@@ -68,8 +70,8 @@ class Write(NamedTuple):
 class ImportPlan:
     """The writes of an import, in order.
 
-    `taken_back` holds what the rest of the import must skip: the pieces of messages that were erased or withdrawn
-    locally, and each session or conversation (`Write.series`) in which a write was rejected.
+    `taken_back` identifies what the rest of the import must skip. It contains the learning batches of messages that
+    were erased or withdrawn locally, and each session or conversation (`Write.series`) in which a write was rejected.
     """
 
     taken_back: set[str]

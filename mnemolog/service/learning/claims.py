@@ -91,7 +91,8 @@ async def limit_wishes(
 
     pinned = await stored.list_wishes()
     pinned_ids = {row["id"] for row in pinned}
-    pinned_texts = {row["content"] for row in pinned}  # Copies of an instruction count once.
+    # Count distinct texts, so that copies of one instruction count only once towards the limit.
+    pinned_texts = {row["content"] for row in pinned}
     room = WISH_LIMIT - len(pinned_texts)
     limited = list(sentences)
     for position, (sentence, link) in enumerate(zip(sentences, links, strict=True)):

@@ -25,7 +25,7 @@ _MOST_WORDINGS = 5
 
 @dataclass(frozen=True, slots=True)
 class Repeated:
-    """A memory or an earlier sentence that a new sentence repeats."""
+    """A stored memory, or an earlier extracted sentence, that a newly extracted sentence repeats."""
 
     match: Match
     text: str
@@ -39,11 +39,11 @@ def count_differences(first: Json, second: Json) -> int:
 
 
 def select_replaced(copies: Sequence[Repeated], metadata: Json) -> list[Repeated]:
-    """Return the copies that a sentence with this metadata may replace.
+    """Choose which stored copies of a fact to replace when the fact is learned again with this metadata.
 
-    A sentence replaces the copies with the same metadata values. If there are none and the limit on copies is reached,
-    it replaces the copy whose metadata is closest to another copy's or to its own. That way, many requests in one
-    project don't displace the only copy in another project.
+    The new sentence replaces the copies with the same metadata values. If there are none and the limit on copies is
+    reached, it replaces the copy whose metadata is closest to another copy's or to its own. That way, many requests in
+    one project don't displace the only copy in another project.
     """
     if same := [copy for copy in copies if not count_differences(copy.metadata, metadata)]:
         return same

@@ -20,7 +20,8 @@ def find_covered(memories: Sequence[MemoryRow]) -> set[str]:
 
     hashes = {row["id"]: hash_text(row["content"]) for row in memories}
     shown = set(hashes.values())
-    # Start with the newest. Only a text that is still shown can cover another, so two never hide each other.
+    # Go from newest to oldest. A text can only be hidden by one that is still shown, so two texts never hide each
+    # other.
     for row in sorted(memories, key=lambda row: -row["created"]):
         own, mark = hashes[row["id"]], marks.get(row["id"], {})
         if shown.intersection(mark.get("within", ())) - {own}:

@@ -19,9 +19,9 @@ from mnemolog.service.turns.window import PAUSE, Choice, Entry, format_name, get
 
 
 def list_lines(choice: Choice, now: datetime | None, speaker: str | None = None) -> tuple[list[Line], str]:
-    """Return the prompt's lines, and a label for the new question from `speaker`.
+    """Return the lines of the prompt's history, and the label for the new question, which `speaker` is asking.
 
-    If `now` is given, dates in its time zone are added after pauses.
+    If `now` is given, a question that follows a long pause is labelled with its date, in the time zone of `now`.
     """
     entries = [*choice.opening, *choice.end]
     questions = [entry for entry in entries if entry.is_question]
