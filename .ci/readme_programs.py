@@ -11,7 +11,10 @@ EXPECTED = ("Lives in Oslo.", "I'm vegan.")
 
 
 def list_programs() -> list[tuple[str, str]]:
-    """Pair each program with a text that its output must contain. Raises ValueError if the counts differ."""
+    """Return the README's Python programs, each paired with the text that it is expected to print.
+
+    Raises ValueError if the number of programs differs from the number of expected texts.
+    """
     programs = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     return list(zip(programs, EXPECTED, strict=True))
 

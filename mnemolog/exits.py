@@ -35,7 +35,7 @@ _DEFER_SECONDS = 1.0
 _REPEAT_SECONDS = 0.005
 _SIGNALS = (signal.SIGTERM, signal.SIGHUP) if os.name == "posix" else ()
 _LOCK_OWNERS = frozenset({"mnemolog", "kafka", "httpx2", "httpcore2", "logging", "importlib"})
-"""The packages whose locks the sending threads need."""
+"""Packages whose code may hold a lock that the sending threads need."""
 
 # The `signal` module delegates to `_signal`. Wrapping the functions of `_signal` therefore also affects code that has
 # already run `from signal import signal`.
@@ -52,15 +52,15 @@ except (ImportError, AttributeError):  # Python was built without libffi, so the
 
 
 class Work(Protocol):
-    """What a process must complete before it ends. Both methods return in bounded time."""
+    """Buffered work that a process must complete before it ends. Neither method may block indefinitely."""
 
     @property
     def is_idle(self) -> bool:
-        """Whether there is nothing to send or to report."""
+        """Whether all commands have been sent, and all failures have been reported."""
         ...
 
     def flush(self, patient_until: float) -> object:
-        """Send what is buffered.
+        """Send the buffered commands.
 
         Until `patient_until`, a `time.monotonic` value, keep waiting even if the server does not respond.
         """
@@ -76,16 +76,17 @@ class _Process:
 
     def __init__(self) -> None:
         self.work: Work | None = None
-        self.dormant_action: int | None = None  # the address of Python's C handler, while SIGTERM bypasses it
-        self.wakeup: int | None = None  # the descriptor that we have given to `signal.set_wakeup_fd`
-        self.has_set_handler = False  # whether the program has taken SIGTERM over since then
+        # The address of Python's C-level signal handler. It is saved here while SIGTERM has its default action.
+        self.dormant_action: int | None = None
+        self.wakeup: int | None = None  # The descriptor that we passed to `signal.set_wakeup_fd`.
+        self.has_set_handler = False  # Whether the program has since set its own SIGTERM handler.
         self.exit_began: float | None = None
         self.terminated_at: float | None = None
         # The signal that arrived at `terminated_at`, which is SIGTERM or SIGHUP.
         self.fatal_signal: int = signal.SIGTERM
-        self.finishing: list[int] = []  # the threads that are in `_finish`
-        self.is_ending = False  # whether the last `finish` has begun
-        self.is_dying = False  # whether SIGTERM's `finish` has begun
+        self.finishing: list[int] = []  # The ids of the threads that are running `_finish`.
+        self.is_ending = False  # Whether the final `finish` before the exit has begun.
+        self.is_dying = False  # Whether the SIGTERM handler has begun its `finish`.
 
 
 _process = _Process()
@@ -93,7 +94,7 @@ _forking = threading.local()
 
 
 class _ExitHandler:
-    """Finishes the work twice: when `atexit` calls it, and when `atexit` drops it after running the last handler.
+    """Flushes the publishers twice: when `atexit` calls it, and when `atexit` drops it after the last handler.
 
     The second time is needed because handlers that were registered earlier run later, and may still publish. For
     example, `logging`'s handler flushes buffered records.
@@ -107,7 +108,8 @@ class _ExitHandler:
             _finish(_begin_exit())
 
     def __del__(self) -> None:
-        if self._owner is _process:  # A `multiprocessing` child releases its parent's handlers when it starts.
+        # Do nothing in a `multiprocessing` child, which drops its parent's exit handlers when it starts.
+        if self._owner is _process:
             _process.is_ending = True
             self()
 
@@ -115,7 +117,8 @@ class _ExitHandler:
 def install() -> None:
     """Wrap `os._exit`, and handle SIGTERM and SIGHUP unless the program already handles or ignores them."""
     os._exit = _finish_and_exit
-    if os.name != "posix":  # Windows has no fork, and ends a process without a signal.
+    # The rest is not needed on Windows, which has no fork and ends processes without a signal.
+    if os.name != "posix":
         return
 
     os.register_at_fork(before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_child)
@@ -142,7 +145,7 @@ def register(work: Work) -> None:
 
 
 def die_if_terminated() -> None:
-    """Finish the work and die if a SIGTERM was deferred. The caller must not hold any lock."""
+    """If a SIGTERM was deferred, flush the publishers and let it kill the process. The caller must hold no locks."""
     if is_terminated() and threading.current_thread() is threading.main_thread():
         _die()
 
@@ -158,7 +161,7 @@ def is_ending() -> bool:
 
 
 def flush() -> None:
-    """Send what is buffered, before a normal exit closes something that the sending needs."""
+    """Send the buffered commands during a normal exit, before resources that are needed to send them are closed."""
     if _process.work is not None:
         _process.work.flush(_begin_exit())
 
@@ -174,7 +177,7 @@ def _begin_exit() -> float:
 
 
 def _finish(patient_until: float) -> None:
-    """Complete the work, deferring any SIGTERM until it is done.
+    """Send the buffered commands and log any failures, deferring SIGTERM until that is done.
 
     Otherwise the signal could kill the process after a lost command is detected, but before that loss is logged.
     """
@@ -189,11 +192,11 @@ def _finish(patient_until: float) -> None:
 
 
 def _finish_and_exit(status: int) -> NoReturn:
-    """Send what publishers have buffered, and then exit without any other cleanup."""
+    """Send the commands that publishers have buffered, and then exit without any other cleanup."""
     status = status.__index__()
     try:
         _process.is_ending = True
-        # For a `multiprocessing` child that has returned from its target, this is the normal exit.
+        # A `multiprocessing` child calls `os._exit` after its target returns, so treat that as a normal exit.
         is_normal = (module := sys.modules.get("multiprocessing.util")) is not None and module.is_exiting()
         _finish(_begin_exit() if is_normal else 0.0)
     finally:
@@ -300,7 +303,8 @@ def _on_sigterm(number: int, frame: FrameType | None) -> None:
     elif is_first:
         try:
             _thread.start_new_thread(_repeat_sigterm, (_thread.get_ident(),))
-        except RuntimeError:  # The interpreter is shutting down.
+        except RuntimeError:
+            # No thread can be started while the interpreter is shutting down, so exit now.
             _die()
 
 
@@ -331,8 +335,8 @@ def _die() -> None:
     finally:
         _set_handler(_process.fatal_signal, _signal.SIG_DFL)
         signal.raise_signal(_process.fatal_signal)
-        # PID 1 of a container survives this, since the kernel skips its default actions. Carry on, as the program would
-        # have without our handler.
+        # If we are PID 1 in a container, we are still alive, because the kernel skips default signal actions for that
+        # process. Carry on, as the program would have without our handler.
         _process.terminated_at = None
         _process.is_dying = _process.is_ending = False
         _set_handler(_process.fatal_signal, _on_sigterm)
@@ -352,7 +356,8 @@ def _unblock_sigterm() -> None:
 
 
 def _start_child() -> None:
-    # Create a new `_Process`, so that the exit handler inherited from the parent sees that it has another owner.
+    # Create a new `_Process`, so that the exit handler inherited from the parent can tell that it is running in a
+    # child.
     global _process
     parent, _process = _process, _Process()
     _process.dormant_action = parent.dormant_action

@@ -35,7 +35,8 @@ _SETTINGS = {
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL",
     "controller.listener.names": "CONTROLLER",
     "broker.heartbeat.interval.ms": "500",
-    "broker.session.timeout.ms": "2000",  # a restarted broker must wait for this timeout
+    # A restarted broker cannot rejoin until its old session has timed out, so keep this short.
+    "broker.session.timeout.ms": "2000",
     "offsets.topic.replication.factor": "1",
     "offsets.topic.num.partitions": "4",
     "transaction.state.log.replication.factor": "1",
@@ -108,7 +109,7 @@ class Login:
 
     @property
     def scram(self) -> Sequence[str]:
-        """The arguments for formatting the folder."""
+        """The `--add-scram` arguments that create the users when Kafka's storage tool formats the data folder."""
         return [
             argument
             for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -282,7 +283,7 @@ class Broker:
         (self.folder / "log4j2.properties").write_text(_LOG4J, "utf-8")
 
     def _format(self) -> None:
-        # One in 64 ids starts with a dash, which `-t ID` would parse as an option.
+        # Use `--cluster-id=ID`, because one in 64 ids starts with a dash, and `-t ID` would parse it as an option.
         arguments = ["format", f"--cluster-id={self._node.cluster}", "-c", str(self.folder / "server.properties")]
         arguments += self._login.scram if self._login else []
         command = self._command("kafka.tools.StorageTool", *arguments)

@@ -37,9 +37,10 @@ def redis_program(*, tls: bool = False) -> Path:
 
 
 def _supports_tls(program: Path) -> bool:
-    """Return whether a program supports TLS.
+    """Return whether a Redis executable was built with TLS support.
 
-    The program is started without a port, which it rejects only after it has parsed the TLS option.
+    We start it with all ports disabled. A build with TLS accepts `--tls-port`, and then exits because it has nowhere to
+    listen. A build without TLS fails earlier, on the unknown option.
     """
     command = [program, "--port", "0", "--tls-port", "0", "--save", ""]
     process = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)

@@ -405,9 +405,10 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
 
 
 def _count_person_records(erasure: Mapping[str, Any]) -> int:
-    """Count the records that were erased with a user.
+    """Count the records that were erased along with a user.
 
-    The erasure's `counts` are used where available, because `things` omits the events in the user's own sessions.
+    The erasure lists its records in `things`, but that list omits the events in the user's own sessions. We therefore
+    use its `counts` where they are available.
     """
     things = erasure.get("things", ())
     counts = (erasure.get("extent") or {}).get("counts")

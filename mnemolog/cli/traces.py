@@ -18,7 +18,7 @@ def add_filters(parser: argparse.ArgumentParser) -> None:
 
 
 class TraceFilter:
-    """Selects records by the options of `add_filters`."""
+    """Filters records by tenant, source and event id, using the options that `add_filters` defines."""
 
     def __init__(self, tenant: str | None = None, source: str | None = None, event_id: str | None = None) -> None:
         self._wanted = tenant, source, event_id

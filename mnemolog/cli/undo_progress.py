@@ -30,7 +30,7 @@ _MOST_PARTS = 10
 
 @contextmanager
 def show_waiting() -> Iterator[None]:
-    """Show how far the workers have advanced, if a plan in this block has to wait for them."""
+    """Show a progress bar whenever a plan requested inside this block has to wait for the workers to catch up."""
     totals: dict[str, int] = {}
     with ExitStack() as stack:
         open_bar = cache(lambda: stack.enter_context(ProgressBar(at_once=True)))

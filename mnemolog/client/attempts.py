@@ -1,4 +1,4 @@
-"""Make the error of a failed write say so if an earlier attempt may have been stored.
+"""Tell the caller when a failed write may have been stored by an earlier attempt.
 
 An attempt that timed out may still be applied. If its retries are then refused, as on a full disk, the last response
 alone would suggest that nothing was stored, and the caller would store the write twice.
@@ -40,7 +40,8 @@ class Attempts:
         # attempt with this idempotency key.
         if not self._may_be_stored or not isinstance(error, Unavailable | NotAllowed) or not self._is_write():
             return
-        # Report the caller's own key, without the batch number that is appended for a call's later batches.
+        # Later batches of a call append their number to the idempotency key. Strip it, so that the message shows the
+        # key that the caller passed.
         key = unquote(self._key).partition("\n")[0]
         message = (
             f"{explain_last_attempt(error).removesuffix('.')}. The write may have been stored anyway: retry it with"

@@ -14,7 +14,10 @@ T = TypeVar("T")
 
 
 class Lag(NamedTuple):
-    """The number of records that are still `waiting` in a `stage`, "inbox" or "views", before a plan's `cutoff`."""
+    """How far the workers are behind a plan.
+
+    `waiting` counts the unprocessed records before the plan's `cutoff`, and `stage` is "inbox" or "views".
+    """
 
     stage: str
     waiting: int
@@ -22,7 +25,7 @@ class Lag(NamedTuple):
 
 
 on_lag: ContextVar[Callable[[Lag], Any] | None] = ContextVar("on_lag", default=None)
-"""A callback for each time that a plan has to wait, which the command line uses to show progress."""
+"""A callback that is called whenever a plan has to wait. The command line uses it to show progress."""
 
 
 def read_lag(answer: HttpAnswer) -> Lag | None:
@@ -40,6 +43,6 @@ def read_lag(answer: HttpAnswer) -> Lag | None:
 
 
 def keep_cutoff(request: ClientRequest[T], lag: Lag) -> ClientRequest[T]:
-    """Return the request for a retry that waits for the same cutoff."""
+    """Add the server's cutoff to a request, so that its retry waits for the same log position, not a newer one."""
     arguments = request.arguments | {"cutoff": lag.cutoff}
     return replace(request, arguments=arguments, body=arguments)

@@ -41,7 +41,8 @@ class Change:
     - `writer` made the change at `time`. `user` and `agent` own the item, and are None for removed items.
     """
 
-    cursor: str = field(compare=False)  # Not compared, because reading a change twice can give different cursors.
+    # The cursor is excluded from equality, because reading the same change twice can give different cursors.
+    cursor: str = field(compare=False)
     what: str
     kind: str
     id: str
@@ -170,7 +171,7 @@ def _format_kinds(what: object) -> str | None:
 
 
 class _Entry(msgspec.Struct, gc=False):
-    """The part of a feed entry that a `Change` needs."""
+    """The fields of a change feed entry that are needed to build a `Change`."""
 
     cursor: str
     stream: str

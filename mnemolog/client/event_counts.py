@@ -30,9 +30,10 @@ class Sums(Counter[Any]):
 
 
 class EventTally:
-    """One call of `count_events` or `sum_events`. Raises Invalid if `by` is neither a name nor a list of names.
+    """Accumulates the server's partial results for one call of `count_events` or `sum_events`.
 
-    Send each `next_request`, and pass its result to `add`.
+    Send each request from `next_request`, and pass its result to `add`. Raises Invalid if `by` is neither a name nor a
+    list of names.
     """
 
     def __init__(self, by: str | Sequence[str] | None, filters: Mapping[str, Any], summed: str | None = None) -> None:

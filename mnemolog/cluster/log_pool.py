@@ -27,7 +27,7 @@ class LogPool:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._idle: dict[KafkaLog, asyncio.TimerHandle] = {}
-        """The unused logs, in the order of their return, each with the timer that closes it."""
+        """The idle logs, in the order they were returned to the pool. Each maps to the timer that will close it."""
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 

@@ -62,13 +62,14 @@ def _locate_fault(value: object, steps: int = _MAX_PATH_STEPS) -> tuple[list[str
 
 
 def format_value(value: object) -> str:
-    """Serialize a datetime, date or UUID as it is, without adding a zone. Raises TypeError for any other value."""
+    """Convert a datetime, date or UUID to a string, without adding a time zone. Raises TypeError for other types."""
     if isinstance(value, datetime):
         return value.isoformat()
     if isinstance(value, date | uuid.UUID):
         return str(value)
     message = f"a value of type {type(value).__name__} is not JSON serializable"
-    if isinstance(value, Number):  # such as a Decimal, which a float would round
+    # For example, a Decimal would be rounded if we converted it to a float.
+    if isinstance(value, Number):
         message += "; send it as a string"
     raise TypeError(message)
 

@@ -15,7 +15,7 @@ from mnemolog.domain.values.time_input import check_local_time
 from mnemolog.domain.values.times import find_last_day, from_text, is_date, is_timestamp, to_text
 
 Time = datetime | date | str | int
-"""A datetime, a date, ISO 8601 text, or the `time` of an outcome's fact. Dates and naive datetimes are local."""
+"""A datetime, a date, an ISO 8601 string, or a fact's `time` in µs. Dates and naive datetimes are local time."""
 END_FIELDS = frozenset({"until", "answers_until", "as_of", "expires", "through"})
 """The fields in which a date means the end of that day."""
 TIME_FIELDS = END_FIELDS | {"since", "answers_since", "before", "created", "created_at"}
@@ -44,17 +44,18 @@ def _to_utc(moment: datetime, zone: tzinfo | None) -> datetime:
         # midnight is skipped, a day would then begin on the evening before.
         seconds = moment.replace(tzinfo=zone, microsecond=0).timestamp()
         return datetime.fromtimestamp(seconds, UTC).replace(microsecond=moment.microsecond)
-    except (OverflowError, ValueError, OSError):  # At the limits of the calendar, or before 1970 on Windows.
+    except (OverflowError, ValueError, OSError):
+        # Fall back to UTC for dates near the year 1 or 9999, or before 1970 on Windows.
         return moment.replace(tzinfo=UTC)
 
 
 def localize_range(since: str | None, until: str | None, zone: tzinfo | None) -> tuple[str | None, str | None]:
-    """Add offsets to the two bounds of a period."""
+    """Add the UTC offset of `zone` to `since` and `until`, where they lack one."""
     return since and add_offset(since, zone, is_end=False), until and add_offset(until, zone, is_end=True)
 
 
 def localize_operand(operand: object, zone: tzinfo | None) -> object:
-    """Add an offset to a time in a condition. A date becomes the interval of its whole day."""
+    """Add a UTC offset to a time in a `where` filter. A date becomes an interval that covers the whole day."""
     if not isinstance(operand, str):
         return operand
     first = add_offset(operand, zone, is_end=False)
@@ -71,7 +72,7 @@ def convert_time(moment: datetime, zone: tzinfo | None) -> datetime:
 
 
 def format_time(value: object, *, is_end: bool = False) -> object:
-    """Return a Python program's time as text with an offset. Dates and naive datetimes are local.
+    """Format a time argument as text with a UTC offset. Dates and naive datetimes are treated as local time.
 
     Text with a time of day is returned unchanged, because we cannot tell whether it came from `now()` or `utcnow()`.
     """
@@ -93,7 +94,7 @@ def _format_day(day: str, *, is_end: bool) -> str:
 
 
 def format_operand(operand: object, *, keep_date: bool = False) -> object:
-    """Format a Python program's time in a condition like `format_time`, with a date as its whole local day.
+    """Format a time in a `where` filter like `format_time`, except that a date covers the whole local day.
 
     With `keep_date`, a date is left for the server to interpret in the request's time zone.
     """

@@ -201,7 +201,7 @@ class ScopedSearch:
         return bool(self._queries.watch.fault)
 
     async def find_fault(self) -> str:
-        """Explain why the embeddings endpoint fails for searches, or return ""."""
+        """Explain why search queries cannot be embedded at the endpoint, or return "" if there is no problem."""
         return await self._queries.find_fault()
 
     def explain_lag(self) -> str:

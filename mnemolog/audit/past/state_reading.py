@@ -25,7 +25,10 @@ from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
 
 _FILLED_CHARACTERS = 1 << 20
-"""A batch ends once this much text has been filled in, because many small rows may repeat one long text."""
+"""The number of characters of system message text after which a batch ends.
+
+Without this limit, many small rows that repeat one long system message could make a batch huge.
+"""
 _TextName = tuple[str, str, str, str]
 """Identifies a system message by agent, user, conversation and id. After an import, users may share an id."""
 

@@ -194,7 +194,7 @@ async def rederive_facts(
 ) -> tuple[DerivationCounts, Differences]:
     """Replay the commands for a subset of slots, and return the counts and any differences from the log.
 
-    If `fact_reader` is given, it supplies the facts instead of `log`.
+    The facts are read from `fact_reader` if it is given, and otherwise from `log`.
     """
     differences = Differences()
     derivation = Derivation(share, check.state(), check.rules, differences, on_fact)

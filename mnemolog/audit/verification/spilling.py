@@ -25,7 +25,10 @@ class SpillingDict(MutableMapping[str, _V]):
         self._recent: dict[str, _V] = {}  # these override the file's entries
         self._file: sqlite3.Connection | None = None
         self._used_buckets = bytearray()
-        """Flags the hash buckets that contain a key in the file, so that most lookups of new keys skip the query."""
+        """One flag per hash bucket, set if any key in that bucket has been written to the file.
+
+        This lets most lookups of new keys skip the SQLite query.
+        """
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the entries in batches, so that neither the sender nor the receiver holds all of them as objects."""
@@ -81,7 +84,7 @@ class SpillingDict(MutableMapping[str, _V]):
         return int(self._spill().execute("SELECT count(*) FROM entries").fetchone()[0])
 
     def _find_file(self, key: str) -> sqlite3.Connection | None:
-        """Return the file if it may contain a key."""
+        """Return the connection to the spill file, or None if the key is certainly not in that file."""
         return self._file if self._used_buckets and self._used_buckets[hash(key) % _BUCKETS] else None
 
     def _spill(self) -> sqlite3.Connection:

@@ -41,7 +41,7 @@ _V = TypeVar("_V")
 
 
 class _Decoded(Mapping[str, _V]):
-    """A read-only view of the packed rows that decodes on access: either each row's fields or its index positions."""
+    """A read-only mapping that decodes packed rows on access, and returns their fields or their index positions."""
 
     def __init__(self, packed: Mapping[str, bytes], select: Callable[[bytes, _Places | None], _V]) -> None:
         self._packed = packed
@@ -72,9 +72,9 @@ class FoldedViews:
         """The offset of the fact that dropped each row, by row key."""
         self.offset = 0  # the offset of the next record
         self.unlisted = Differences()
-        """The facts that `watch_lists` has found missing in the store's offset lists."""
+        """The differences that `watch_lists` reports for facts that are missing from the store's offset lists."""
         self.listed_below = 0
-        """The offset up to which `watch_lists` has compared the store's offset lists."""
+        """The log offset up to which `watch_lists` has checked the store's offset lists."""
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
@@ -192,7 +192,7 @@ async def compare(
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
         differences.wrong(text)
 
-    # Also check the offset lists for any facts before the checkpoint that were not watched during the fold.
+    # The fold may have stopped short of the checkpoint, so check that the remaining facts are in the offset lists too.
     watched = folded.watch_lists(log, views, checkpoint.offset)
     async for _ in pages(watched, partition, folded.listed_below, checkpoint.offset):
         pass
@@ -216,9 +216,10 @@ async def row_differences(
     rows: Sequence[str] | None,
     on_compared: Callable[[int, int], None] = lambda *_: None,
 ) -> dict[str, str]:
-    """Describe each mismatched row, by key. `rows` are the keys to compare, or None for all.
+    """Compare the stored rows with the expected ones, and return a description of each mismatch, by key.
 
-    `on_compared` receives the number of rows that were compared so far, and the number expected.
+    `rows` lists the keys to compare, or is None to compare all rows. `on_compared` is called with the number of rows
+    compared so far and the expected total.
     """
     if rows is not None and not rows:
         return {}

@@ -84,7 +84,10 @@ def memories(folded: FoldedViews) -> Memories:
 
 
 async def fold_memories(log: Facts, partition: int, offset: int, project: Project, on_progress: OnProgress) -> Memories:
-    """Fold a partition up to an offset only to find its memories. Sessions are skipped, since they change none."""
+    """Rebuild a partition's memories from its facts, up to an offset.
+
+    The facts of sessions are skipped, because they never change a memory.
+    """
     folded = FoldedViews(project)
     others = FilteredReader(log, lambda record: kind_of(record.headers.get("stream", "")) != "session")
     async for page in pages(others, partition, 0, offset, on_progress):

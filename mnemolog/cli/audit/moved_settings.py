@@ -43,8 +43,8 @@ def read_source_settings(export: Path) -> dict[str, Any] | None:
 
 
 def require_source_settings(source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
-    """Raise BadConfiguration unless the operator has set each of the source's settings. Any value is accepted."""
-    # Only a folder uses `command_days`.
+    """Raise BadConfiguration unless every setting in the export is also set explicitly here, to any value."""
+    # `command_days` only applies to a data folder, so it need not be set on Kafka.
     if missing := [name for name in source if name not in {*named, "command_days"}]:
         variables = " ".join(f"MNEMOLOG_{name.upper()}={json.dumps(source[name])}" for name in missing)
         message = (

@@ -15,7 +15,7 @@ from mnemolog.settings.settings import Settings
 
 
 class Erased(Protocol):
-    """An item that has been erased since the moment of the replay."""
+    """An item that existed at the replayed time, but has been erased since."""
 
     def to_json(self) -> Json:
         """Return the entry as the API shows it."""
@@ -37,16 +37,16 @@ class State(Protocol):
 
     @property
     def is_known(self) -> bool:
-        """Whether the log has ever had the requested stream."""
+        """Whether the requested stream appears anywhere in the log."""
         ...
 
 
 class Reading(Protocol):
-    """A state from the log or from a server."""
+    """A past state, which was either rebuilt from the log or fetched from a server."""
 
     @property
     def state(self) -> State:
-        """The state, whose rows may be incomplete until they are read."""
+        """The past state. Its rows may lack some fields until they are passed to `read`."""
         ...
 
     def read(self, rows: Iterable[PastRow]) -> AsyncIterator[list[PastRow]]:
@@ -62,7 +62,7 @@ class _ServedErasure(NamedTuple):
 
 
 class ServedState:
-    """The response of `GET /audit/state`, which is both a `Reading` and its `State`."""
+    """Wraps the response of `GET /audit/state`. It implements both the `Reading` and the `State` protocol."""
 
     def __init__(self, response: Json) -> None:
         self.rows = list(map(PastRow.from_json, response["rows"]))

@@ -32,9 +32,9 @@ _HOLDER_TIMEOUT_SECONDS = 5.0
 
 
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
-    """Record how many items an operator saw in each tenant.
+    """Record in the usage log how many items an operator has read in each tenant.
 
-    If `counts` is None, everything was copied. We then record a read for every tenant.
+    `counts` is None if the operator copied all the data. In that case, a read is recorded for every tenant.
     """
     if settings.usage == "off":
         return

@@ -32,7 +32,7 @@ _WORD = re.compile(r"[^\W_]+")
 
 
 class _PageWords:
-    """The words of a page and of its units."""
+    """Finds a text in a page by comparing words. A *unit* is a part of the page that becomes one memory."""
 
     def __init__(self, page: Page, units: Mapping[str, Unit]) -> None:
         self._page = page
@@ -47,7 +47,7 @@ class _PageWords:
         return _join_words("\n".join(self._page.lines))
 
     def find_keys(self, text: str) -> list[str]:
-        """Return the keys of the units that together contain all lines of a text, or nothing if a line is missing."""
+        """Return the keys of the page's units that contain a text's lines, or an empty list if any line is missing."""
         keys: dict[str, None] = {}
         for words in filter(None, map(_WORD.findall, VisibleText(PART_NAME.sub("", text)).text.splitlines())):
             matches = [
@@ -62,7 +62,7 @@ class _PageWords:
         return list(keys)
 
     def has_source(self, body: str) -> bool:
-        """Return whether the file contains a text as it is written, including any markup that units leave out."""
+        """Return whether a text appears in the page's raw source, which includes the markup that memories omit."""
         return bool(_WORD.search(body)) and all(_join_words(line) in self._source for line in body.splitlines())
 
 
@@ -84,7 +84,7 @@ class EarlierForms:
         for page in [own_page] if own_page else self._words:
             words = self._words[page]
             if own_page or page.imported_folder in list_folders(entry):
-                # The text starts with the file's name, which may have changed.
+                # Ignore the file name at the start of the text, because the file may have been renamed.
                 keys = words.find_keys(entry.text.removeprefix(name_subject(source)))
                 if keys or words.has_source(remove_headings(entry.text, entry.metadata.get("section"))):
                     found[page] = keys
@@ -94,12 +94,16 @@ class EarlierForms:
         return found
 
     def find_keys(self, entry: Entry) -> list[str]:
-        """Return the keys of the units that replace a memory of an earlier form."""
+        """Return the keys of the sections that replace a memory which an old release stored as a single paragraph."""
         return [key for keys in self.find(entry).values() for key in keys]
 
 
 def refuse_edited_pages(pages: PageUnits, stored: StoredUnits, report: ImportReport) -> set[Page]:
-    """Report and return the pages that would bring back a corrected or retired memory of an earlier form."""
+    """Return the pages that must not be imported, and report each as a problem.
+
+    A page is refused if it contains a paragraph that an old release stored as a memory, and that someone has since
+    corrected or retired. Importing the page would bring the old text back.
+    """
     earlier = EarlierForms(pages)
     refused = set()
     for entry in [*filter(is_reworded, stored.imported), *filter(is_from_page, stored.retired_by_hand)]:
@@ -107,7 +111,8 @@ def refuse_edited_pages(pages: PageUnits, stored: StoredUnits, report: ImportRep
             continue
         original = stored.recover_text(entry)
         for page in earlier.find(original):
-            # If the key is still there, the unit hasn't changed, and the import will keep the edit.
+            # If the page still has a unit with this key, its text is unchanged, and the import preserves the correction
+            # or retirement.
             if entry.key not in pages[page]:
                 refused.add(page)
                 report.add_problem(

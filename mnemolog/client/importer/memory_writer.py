@@ -60,8 +60,9 @@ class MemoryWriter:
         self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
         """Unchanged memories that have moved to a different file, by id."""
 
-        # For shared tables:
-        self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
+        # The rows of shared tables, which are queued until their table is complete.
+        # keyed by agent, then by table
+        self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)
         self._shared_rows: set[tuple[str, str, str]] = set()  # (agent, key, text)
         self.failed_rows = FailedRows()
 

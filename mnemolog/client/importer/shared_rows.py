@@ -92,7 +92,8 @@ class SharedRows:
                 continue
             if former.text != text:
                 found.append((entry, bool(entry.retired) or (entry.text != former.text and is_changed_here(entry))))
-            elif TABLE in entry.metadata:  # 0.7.0 stored this row as it would be stored now.
+            # The text that 0.7.0 stored for this row is the same as today's, so it is not an earlier form.
+            elif TABLE in entry.metadata:
                 break
         return found
 

@@ -14,7 +14,7 @@ from mnemolog.domain.sharing import SHARED
 PageUnits = dict[Page, dict[str, Unit]]
 """Maps each page to its units, which are indexed by key."""
 FOLDERS = "folders"
-"""The metadata key for a page's `folders`, joined by spaces."""
+"""The metadata key that stores the hashes of a page's enclosing folders, separated by spaces."""
 FOLDER_LABEL = "folder_label"
 """The metadata key for a unit's folder prefix. A page keeps its prefix if it is later imported alone."""
 FORM, BY_SECTION = "form", 3

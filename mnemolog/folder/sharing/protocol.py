@@ -55,7 +55,10 @@ _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 OPEN_FOR_EVENTS = b"events"
-"""The argument of `OPEN` if the caller only reads events, so that the holder need not load the model yet."""
+"""The argument of `OPEN` for a caller that only reads events.
+
+It tells the process that holds the folder not to load the embedding model yet.
+"""
 
 
 class HolderGone(Exception):

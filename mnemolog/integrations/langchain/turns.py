@@ -44,7 +44,7 @@ class OpenTurn(TypedDict):
     given: list[dict[str, Any]]
     """The ids and versions of the recalled items that have reached the model."""
     where: NotRequired[dict[str, Any]]
-    """The filter that recalled them."""
+    """The `where` filter that was used to recall the turn's context."""
     message_id: NotRequired[str | None]
     """The question's LangChain message id."""
     earlier_ids: NotRequired[list[str]]

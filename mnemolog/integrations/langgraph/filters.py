@@ -97,8 +97,8 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
     options = operand if isinstance(operand, list) else [operand]
     if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
         return
-    # Don't narrow a dotted path that is compared with None. If the path crosses a list, LangGraph finds no value there,
-    # whereas the server would compare the list's values.
+    # Don't send the server a filter that compares a dotted path with None. If the path crosses a list, LangGraph finds
+    # no value there, whereas the server would compare the list's values.
     if not _PLAIN_PATH.fullmatch(name) or ("." in name and None in options):
         return
 

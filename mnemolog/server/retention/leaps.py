@@ -60,7 +60,10 @@ class LeapGuard:
 
 
 async def is_trusted(data: Path, now: int, read_time: ReadLogTime) -> bool:
-    """Return whether a sweep outside the retention loop may run at `now`. Raises OSError or Unavailable."""
+    """Return whether the clock can be trusted enough for a sweep outside the retention loop to run at `now`.
+
+    Raises OSError or Unavailable.
+    """
     last_swept = LastRunFile(data / LAST_SWEEP).read() or await read_time() or now
     return LeapGuard(LastRunFile(data / FIRST_SEEN)).trusts(now, last_swept)
 

@@ -60,7 +60,7 @@ def _make_rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
 
 
 def _add_types(row: dict[str, Any], report: RetentionReport) -> dict[str, Any]:
-    """Add a breakdown by retention rule to the count of deleted events."""
+    """Add the number of deleted events for each retention rule to a report row. Other rows are returned unchanged."""
     types = {name: count for (tenant, name), count in sorted(report.by_rule.items()) if tenant == row["tenant"]}
     return row | {"types": types} if types and row["category"] == "events" else row
 

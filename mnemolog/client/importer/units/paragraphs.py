@@ -1,4 +1,4 @@
-"""Make one unit per passage. This form is used for users' own MDX pages.
+"""Split a page into one memory per passage. This is how a user's own MDX pages are imported.
 
 Memories are identified by their text, so this module's output must not change.
 """

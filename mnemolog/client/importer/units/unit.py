@@ -44,7 +44,7 @@ class Unit(NamedTuple):
 
     @property
     def text_without_labels(self) -> str:
-        """The text without the file's name, the folder and the containers' labels, which a correction may leave out."""
+        """The text without the file name, folder and container labels, since someone who corrects it may omit those."""
         return self._replace(name="", containers=(), folder="").text
 
     def keep_paragraphs(self, paragraphs: Sequence[str]) -> Unit:
