@@ -26,16 +26,18 @@ from mnemolog.domain.values.conditions import SUBSTRINGS, AnyOf, Comparison, Con
 from mnemolog.domain.values.paths import Scalar, is_position
 
 Prefilter = Callable[[bytes], bool]
-"""Returns False for a stored row that cannot match."""
+"""A quick test of a row's raw JSON, which returns False only if the row cannot match the condition."""
 _MOST_VALUES = 16
 """The maximum number of values to search a row's text for. With more, it is faster to parse the row."""
-_ESCAPABLE = re.compile(r'["/\\\x00-\x1f]')  # everything that has a short escape in RFC 8259, such as \" or \n
-_NUMBER_OR_LIST = rb"(?=(-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\[))"  # the "-1.5e+20" or the "[" after a key
+# Matches the characters that JSON may escape (RFC 8259): quotes, slashes, backslashes and control characters.
+_ESCAPABLE = re.compile(r'["/\\\x00-\x1f]')
+# Matches a number such as -1.5e+20, or the "[" that opens a list, after a key.
+_NUMBER_OR_LIST = rb"(?=(-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\[))"
 
 
 @dataclass(frozen=True, slots=True)
 class _Text:
-    """A clue that requires a substring in the JSON, or in its case-folded form."""
+    """A prefilter test that requires a substring in a row's JSON, or in the case-folded JSON."""
 
     text: str
     is_folded: bool = False
@@ -43,7 +45,7 @@ class _Text:
 
 @dataclass(frozen=True, slots=True)
 class _Number:
-    """A clue that requires a key to be followed by a number within inclusive bounds, or by a list."""
+    """A prefilter test that requires a key to be followed by a number within inclusive bounds, or by a list."""
 
     key: str
     low: float
@@ -52,14 +54,14 @@ class _Number:
 
 @dataclass(frozen=True, slots=True)
 class _Either:
-    """A clue that requires all the clues of at least one option."""
+    """A prefilter test for `$or`, which requires all the tests of at least one alternative to pass."""
 
     options: tuple[tuple[_Clue, ...], ...]
 
 
 _Clue = _Text | _Number | _Either
 _UNICODE_ESCAPE = _Text(r"\\u")
-r"""How JSON stores a string that contains `\u`."""
+r"""Matches the stored JSON of a string that contains a literal `\u`."""
 
 
 def list_required_texts(condition: Condition) -> list[str]:
@@ -87,8 +89,9 @@ def _list_clues(condition: Condition, fields: Collection[str] | None) -> list[_C
 
 
 def _list_comparison_clues(test: Comparison, *, has_stored_key: bool) -> list[_Clue]:
-    """Return a comparison's clues, the most selective first."""
-    if test.how == "$nin" or None in test.values:  # These also match a document that lacks the key.
+    """Return the text tests that a row must pass to match a comparison, the most selective first."""
+    # These comparisons also match a document that lacks the key, so no text is required.
+    if test.how == "$nin" or None in test.values:
         return []
 
     name = _encode_last_step(test.key) if has_stored_key else None
@@ -127,7 +130,7 @@ def _list_value_clues(name: str | None, how: str, values: Sequence[Scalar]) -> l
 
 
 def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
-    """Return the clues for an `$or`, which a document meets if it has all the clues of one option."""
+    """Combine the text tests of an `$or`'s alternatives. A row passes if it passes all tests of one alternative."""
     if not options:
         return []
     shared = [clue for clue in options[0] if all(clue in option for option in options)]

@@ -30,11 +30,11 @@ _PREFILTER_SPEEDUP = 16
 """A conservative estimate of how much faster a prefilter is than evaluating the condition on the same bytes."""
 
 ScannedRow = tuple[int, str, bytes | None, int]
-"""An entry's score, key and stored row, and the number of bytes that were read to reach it."""
+"""A tuple of an entry's score, its key, its undecoded row, and the number of bytes read to reach it."""
 
 
 class ScanRange(NamedTuple):
-    """The range of entries after `after`, which ends at the first entry whose score is outside `scores`."""
+    """A range of index entries. It starts after `after`, and ends at the first score that is outside `scores`."""
 
     sources: Sequence[Source]
     after: Place | None
@@ -43,9 +43,9 @@ class ScanRange(NamedTuple):
 
 
 class RowScan:
-    """Reads a range in batches. `expected` estimates how many rows the caller needs.
+    """Reads a range of index entries in batches. `expected` estimates how many rows the caller needs.
 
-    If there is a `where`, the caller must hold its tenant's turn while reading (see `scans.take_turn`).
+    If there is a `where`, the caller must hold the tenant's scan lock while reading (see `scans.take_turn`).
     """
 
     def __init__(
@@ -80,7 +80,8 @@ class RowScan:
 
     async def _read_step(self, source: Source, after: Place | None, count: int) -> tuple[list[ScannedRow], bool]:
         _, _, scores, newest_first = self._range
-        limit = count * self._rows_read // self._rows_kept  # Allow for the rows that the prefilter will reject.
+        # Read extra rows to make up for those that the prefilter is likely to reject.
+        limit = count * self._rows_read // self._rows_kept
         rows, is_last = await self._store.scan(
             source.partition, source.name, after=after, limit=limit, size=self._step_bytes, newest_first=newest_first
         )

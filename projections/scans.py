@@ -20,7 +20,10 @@ from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.stores.matching import fits, read_metadata
 
 _INLINE_COST = 1 << 15
-"""Scans up to this cost, in bytes times comparisons, run on the event loop, since a thread would take longer."""
+"""The largest scan that runs on the event loop, measured in bytes times comparisons.
+
+For smaller scans, starting a thread would cost more than it saves.
+"""
 _T = TypeVar("_T")
 _turns: WeakValueDictionary[tuple[asyncio.AbstractEventLoop, str], asyncio.Lock] = WeakValueDictionary()
 
@@ -44,7 +47,7 @@ async def evaluate(where: Condition | None, size: int, work: Callable[[], _T]) -
 
 
 async def evaluate_in_turn(where: Condition | None, size: int, work: Callable[[], _T]) -> _T:
-    """Run `work` like `evaluate`, for a caller that already has its turn."""
+    """Run `work` like `evaluate`, for a caller that already holds the tenant's scan lock (see `take_turn`)."""
     if _is_cheap(where, size):
         return work()
     thread = ThreadPoolExecutor(1, "mnemolog-scan")
@@ -53,13 +56,14 @@ async def evaluate_in_turn(where: Condition | None, size: int, work: Callable[[]
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:
-        # A thread cannot be cancelled, so keep the tenant's turn and any locks until it has finished.
+        # A thread cannot be cancelled, so wait for it to finish before the caller releases the tenant's scan lock or
+        # any other lock.
         await asyncio.wait([running])
         raise
 
 
 async def check_metadata(where: Condition | None, rows: Sequence[Mapping[str, Any] | None]) -> list[bool]:
-    """Return for each memory or message whether it exists and meets a condition."""
+    """Test each memory or message against a metadata condition. The result is False for a missing row."""
 
     def check() -> list[bool]:
         return [row is not None and (where is None or where.holds(read_metadata(row))) for row in rows]
@@ -68,7 +72,7 @@ async def check_metadata(where: Condition | None, rows: Sequence[Mapping[str, An
 
 
 async def check_matches(matches: Sequence[Match], rows: Sequence[Row]) -> list[bool]:
-    """Return for each row whether it meets a store's filters."""
+    """Test each row against a store's filters, and return one boolean per row."""
     return await evaluate(find_where(matches), _measure_metadata(rows), lambda: [fits(row, matches) for row in rows])
 
 

@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Store
 from mnemolog.projections.views import keys
 
 _DATA_KINDS = ("memories", "messages", "spaces", "hidden")
-"""The kinds of index that list a tenant's data. Every event belongs to a space."""
+"""The kinds of index that show whether a tenant has data. Events need none, as every event belongs to a space."""
 _CREDENTIAL_KINDS = ("tokens", "clients", "keys")
 
 
@@ -40,7 +40,8 @@ async def _scan(store: Store, partition: int, kind: str) -> list[str]:
     tenants: list[str] = []
     after = ""
     while names := await store.names(partition, keys.prefix(kind), after=after, limit=1):
-        (_, tenant, *_), _ = json.JSONDecoder().raw_decode(names[0][0])  # A user's name may follow the JSON list.
+        # Parse only the JSON list at the start of the index name, because a user's name may follow it.
+        (_, tenant, *_), _ = json.JSONDecoder().raw_decode(names[0][0])
         tenants.append(tenant)
         # Skip the tenant's other indexes. `["memories","acme"]` sorts after all the longer names of that tenant,
         # because "]" sorts after ",".

@@ -22,11 +22,11 @@ class EndpointWatch:
     """Records whether the latest query to an endpoint was embedded in time, and logs each change."""
 
     def __init__(self, embedder: Embedder, seconds: float) -> None:
-        """`seconds` is how long a search waits for its query."""
+        """Watch an embedder. `seconds` is how long a search waits for its query to be embedded."""
         self._embedder = embedder
         self._seconds = seconds
         self.fault = ""
-        """Why the latest query failed, or "". It never quotes a query."""
+        """The reason why the latest query failed, or "" if it succeeded. It never contains the query's text."""
 
     @contextmanager
     def observe(self) -> Iterator[None]:
@@ -46,7 +46,8 @@ class EndpointWatch:
             timer.cancel()
 
     def _record_fault(self, reason: str) -> None:
-        with suppress(Unavailable):  # `model` raises until the model has loaded.
+        # Reading `model` raises Unavailable until the model has loaded.
+        with suppress(Unavailable):
             if self._embedder.model.startswith(API_PREFIX):
                 if not self.fault:
                     _log.warning("searches can only use keywords, because %s", reason)

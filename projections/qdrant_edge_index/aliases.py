@@ -29,7 +29,7 @@ class Aliases:
     """The aliases of one locked index folder. Only one thread may change them at a time."""
 
     def __init__(self, folder: Path) -> None:
-        """Read the file, if there is one. An incomplete last record was never used, and is ignored."""
+        """Load the aliases from the file, if it exists. An incomplete last record was never used, so it is ignored."""
         self._file = folder / _FILE
         content = self._file.read_bytes() if self.exists else b""
         ends = range(_RECORD_BYTES, len(content) + 1, _RECORD_BYTES)
@@ -46,7 +46,7 @@ class Aliases:
         return self._by_digest.get(digest, "")
 
     def list_digests(self) -> dict[str, str]:
-        """Return the owners' digests by alias."""
+        """Return a mapping from each alias to the hash of its owner's name."""
         return {alias: digest for digest, alias in self._by_digest.items()}
 
     def add(self, digests: Iterable[str]) -> None:
@@ -70,13 +70,13 @@ class Aliases:
 
 
 def list_used(shard: engine.EdgeShard) -> set[str]:
-    """Return the values that a shard's points have as their owner."""
+    """Return the distinct values of the owner field among a shard's points."""
     request = engine.FacetRequest(OWNER, limit=shard.count(engine.CountRequest()) + 1)
     return {str(hit.value) for hit in shard.facet(request).hits if hit.count}
 
 
 def is_digest(owner: str) -> bool:
-    """Return whether a point's owner is a digest, as releases up to 0.12.0 stored it."""
+    """Return whether an owner field holds a hash of the name, as in releases up to 0.12.0, rather than an alias."""
     return len(owner) == 2 * _DIGEST_BYTES
 
 

@@ -21,9 +21,10 @@ _NUMBER = re.compile(rb"^(\w+):(\d+)", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The INFO lines that identify a server's process, and those that give its role and replication history.
+    """A server's identity, taken from the output of INFO.
 
-    Both are empty if INFO is not allowed.
+    `process` has the lines that identify its process, and `replication` has those with its role and replication
+    history. Both are empty if INFO is not allowed.
     """
 
     process: tuple[bytes, ...]
@@ -51,7 +52,7 @@ class Identity:
 
 
 class _KvrocksRun(NamedTuple):
-    """What a Kvrocks server reveals about its current run, since it has no run id.
+    """The details by which we recognise a Kvrocks process, since Kvrocks has no run id.
 
     `clients` is empty if CLIENT LIST is not allowed.
     """
@@ -61,15 +62,15 @@ class _KvrocksRun(NamedTuple):
     command_count: int
 
     def continues(self, earlier: _KvrocksRun) -> bool:
-        """Return whether this reading and an earlier one come from the same server process.
+        """Return whether this sample and an earlier one come from the same server process.
 
         Two containers can share both their process id and their start time. The best evidence is therefore a client
-        connection, from any process, that appears in both readings. If CLIENT LIST is not allowed, we require the same
+        connection, from any process, that appears in both samples. If CLIENT LIST is not allowed, we require the same
         start time, and a command count that has not decreased.
         """
         if self.clients or earlier.clients:
             return not self.clients.isdisjoint(earlier.clients)
-        # The uptime is in whole seconds, so the start time of one run varies by a second.
+        # The uptime is in whole seconds, so the computed start time of the same process can vary by a second.
         return abs(self.start_seconds - earlier.start_seconds) <= 1 and self.command_count >= earlier.command_count
 
 
@@ -108,7 +109,7 @@ async def _read_kvrocks_run(connection: AbstractConnection) -> _KvrocksRun:
 
 
 async def read_replication(connection: AbstractConnection) -> tuple[bytes, ...]:
-    """Return the current value of `Identity.replication`."""
+    """Ask the server for the INFO lines with its role and replication history (see `Identity.replication`)."""
     (replication,) = await _read_sections(connection, "replication")
     return replication
 

@@ -110,7 +110,7 @@ local found = {at}
 for n = 2, #KEYS do found[n] = redis.call('ZCARD', KEYS[n]) end
 return found
 """)
-"""Return the checkpoint and the sizes of indexes. KEYS are the checkpoint and the indexes."""
+"""A script that returns the checkpoint and the size of each index. KEYS are the checkpoint, then the indexes."""
 
 MEMBERS = _make_script("return {at, redis.call('ZRANGE', KEYS[2], unpack(ARGV))}")
 """Return the checkpoint and a range of an index. KEYS are the checkpoint and the index, and ARGV go to ZRANGE."""

@@ -1,4 +1,7 @@
-"""The view of valid credentials, indexed by client id, key id, token hash and tenant, and of sign-outs."""
+"""The view of valid credentials and of console sign-outs.
+
+Credentials are indexed by client id, key id, token hash and tenant.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,10 @@ _PAGE_RECORDS = 2_000
 
 
 class ErasureScan:
-    """Scans the commands since the oldest traced record for erasures, reading each only once. Raises Unavailable."""
+    """Searches the command log for erasures, starting at the oldest traced record.
+
+    Each command is read only once. The methods raise Unavailable if the log cannot be read.
+    """
 
     def __init__(self, log: Log, partitions: int) -> None:
         self._log = log
@@ -63,7 +66,10 @@ class ErasureScan:
         self._scanned[partition] = range(start, end)
 
     async def _find_offset(self, partition: int, low: int, high: int, time: int) -> int:
-        """Find an offset at most one page before the first command written at or after `time`, by binary search."""
+        """Use binary search to find an offset shortly before the first command written at or after `time`.
+
+        The result is at most one page too early.
+        """
         while high - low > _PAGE_RECORDS:
             middle = (low + high) // 2
             if any(record.time < time for record in await self._log.commands(partition, middle, 1)):

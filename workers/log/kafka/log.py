@@ -328,7 +328,10 @@ class KafkaLog:
         return ends[FACTS]
 
     async def _refuse_missed_facts(self, partition: int, landed_at: int) -> None:
-        """Raise MissedFacts if a fact lies between the end that `take` saw and this offset."""
+        """Raise MissedFacts if the log has facts between the end offset that `take` saw and our own first fact.
+
+        That would mean that the sequencer has not replayed the whole log.
+        """
         taken_at = self._taken_at[partition]
         if landed_at == taken_at:
             return
@@ -343,7 +346,8 @@ class KafkaLog:
     async def _find_next_fact(self, partition: int, start: int, known_end: int) -> int | None:
         """Return the offset of the first fact at or after `start`, even if its transaction is open or was aborted.
 
-        Redpanda begins a transaction with a marker, so a committed read would stop there, and wait for our own commit.
+        We read uncommitted records because Redpanda begins a transaction with a marker. A `read_committed` consumer
+        would stop at that marker and wait for our own commit.
         """
         admit = partial(self._admit_fact, partition)
         reader = PartitionReader(self._for_facts, FACTS, partition, admit, isolation="read_uncommitted")

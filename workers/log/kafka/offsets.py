@@ -38,7 +38,7 @@ _PATIENCE_SECONDS = 0.25
 _IN_SYNC_PATIENCE_SECONDS = 2.0
 """How long to wait for a follower that may have become the leader, even if a majority has already agreed."""
 _ASSUMED_MIN_IN_SYNC = 2
-"""The usual value of `min.insync.replicas`, for a client that may not read it."""
+"""The value that we assume for `min.insync.replicas` if the client is not allowed to read it."""
 
 
 class UnconfirmedLeader(KafkaError):  # type: ignore[misc]  # aiokafka has no types
@@ -143,11 +143,11 @@ class _Votes:
         return list(dict.fromkeys(followers))
 
     def list_voters(self) -> list[int]:
-        """Return the brokers whose answers could confirm an undecided partition's leader: leaders, then followers."""
+        """Return the brokers to ask about the partitions whose leader is unconfirmed: first leaders, then followers."""
         return list(dict.fromkeys([*(self.leaders[tp] for tp in self.undecided), *self.list_followers()]))
 
     def find_missing_minimum(self) -> TopicPartition | None:
-        """Return a partition that could be confirmed if we knew its topic's `min.insync.replicas`, or None."""
+        """Return a partition whose leader could be confirmed if we knew its `min.insync.replicas`, or None."""
         return next((tp for tp in self.undecided if tp.topic not in self.min_in_sync and self._is_unopposed(tp)), None)
 
     def make_error(self) -> UnconfirmedLeader:
@@ -169,7 +169,8 @@ class _Votes:
     def _is_vetoed(self, tp: TopicPartition) -> bool:
         """Return whether any broker reports that the leader has left the cluster.
 
-        A broker is ignored if the leader's supporters no longer list it, because its own view is stale.
+        A broker is ignored if the replicas that confirm the leader no longer list that broker, because its own view is
+        then stale.
         """
         lists = {broker: list_brokers(view) for broker, view in self.views.items()}
         supporters = self._list_supporters(tp) & lists.keys()

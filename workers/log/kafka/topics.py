@@ -203,7 +203,7 @@ def explain_lossy_settings(cluster: Cluster, kept_by: Mapping[str, str], topic: 
 
 
 def format_safe_value(name: str, safe: str) -> str:
-    """Describe the values that an entry of `kept_by` allows."""
+    """Describe the values that are safe for a required topic setting. For the retention time, that is a minimum."""
     return f"at least {safe}" if name == RETENTION else safe
 
 

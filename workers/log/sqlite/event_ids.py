@@ -20,7 +20,10 @@ SCHEMA = """
 CREATE TABLE IF NOT EXISTS rejected_events (command INTEGER PRIMARY KEY, tenant TEXT, user_sha256 TEXT, source TEXT,
     id TEXT, time INTEGER);
 """
-"""`command` is the command's offset. `user_sha256` is null if the command does not name its user."""
+"""The table of rejected events' ids.
+
+`command` is the command's offset. `user_sha256` is null if the command does not name its user.
+"""
 
 
 def write(database: sqlite3.Connection, transaction: Transaction, named: Mapping[int, CommandRecord], now: int) -> None:
@@ -44,7 +47,7 @@ def write(database: sqlite3.Connection, transaction: Transaction, named: Mapping
 
 
 def _erase(database: sqlite3.Connection, tenant: str, user: str | None) -> None:
-    """Delete the ids that may be about a user, or all ids of the tenant."""
+    """Delete the stored event ids that may relate to a user, or all of the tenant's ids if `user` is None."""
     erasure, hashes = PersonErasure(tenant, 0, user), {None, user and hash_user(tenant, user)}
     rows = database.execute("SELECT command, user_sha256, source, id FROM rejected_events WHERE tenant = ?", (tenant,))
     erased = [
@@ -69,12 +72,12 @@ def clear(database: sqlite3.Connection) -> None:
 
 
 def read(database: sqlite3.Connection, offsets: Iterable[int]) -> dict[int, str]:
-    """Return the ids that are kept for the commands at these offsets."""
+    """Return the stored event ids of the rejected commands at these offsets."""
     sql = "SELECT command, id FROM rejected_events WHERE command = ?"
     return dict(row for offset in offsets for row in database.execute(sql, (offset,)))
 
 
 def has_user(database: sqlite3.Connection, tenant: str, user: str) -> bool:
-    """Return whether the id of any rejected event of a user is kept."""
+    """Return whether the table still has the id of any of this user's rejected events."""
     sql = "SELECT 1 FROM rejected_events WHERE user_sha256 = ?"
     return database.execute(sql, (hash_user(tenant, user),)).fetchone() is not None

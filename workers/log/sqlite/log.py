@@ -90,7 +90,10 @@ SELECT "offset" - 1, key, headers, value FROM page, facts f WHERE "offset" > ?1 
     OR (SELECT stream IS NULL AND value IS NULL FROM facts WHERE "offset" > f."offset" ORDER BY "offset" LIMIT 1))
 ORDER BY "offset"
 """
-"""The query of `skim_facts`. A session's stream ends with `/session/` and an id of 36 characters."""
+"""The query for `skim_facts`.
+
+It recognises a session's stream by its ending, which is `/session/` followed by a 36-character id.
+"""
 _CHECK_EVERY_ROWS = 500
 """The number of rows written between checks of the write-ahead log's length."""
 _UNNOTICED_SECONDS = 0.1
@@ -214,7 +217,10 @@ class SqliteLog:
         self._tail: Sequence[FactRecord] = ()
         """The most recently written facts, cached until the next read. `_head` does the same for commands."""
         self._named: dict[int, CommandRecord] = {}
-        """The undecided commands that have an event id, by offset. The id is only stored if they are rejected."""
+        """The commands with an event id that have no outcome yet, by offset.
+
+        The id is only stored if one is rejected.
+        """
 
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
         """Append commands and return their offsets, in order."""

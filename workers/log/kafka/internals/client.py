@@ -86,7 +86,7 @@ class Client(AIOKafkaClient):  # type: ignore[misc]  # aiokafka has no types
         return view
 
     async def fetch_setting(self, broker: int, topic: str, name: str) -> str | None:
-        """Return a topic's setting as one broker sees it, "" if the broker withholds it, or None without a response."""
+        """Ask one broker for a topic's setting. Return "" if it withholds the value, or None if it does not respond."""
         response = await self.ask(broker, DescribeConfigsRequest([(ConfigResourceType.TOPIC, topic, [name])]))
         if response is None:
             return None

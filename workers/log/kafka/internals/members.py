@@ -23,7 +23,7 @@ def describe_partition(view: ClusterMetadata, tp: TopicPartition) -> Any:
 
 
 async def ask_for_offsets(consumer: AIOKafkaConsumer, broker: int, topics: Any) -> Any:
-    """Ask one broker for offsets. The public call hides which broker has answered."""
+    """Ask a specific broker for offsets. aiokafka's public API does not reveal which broker has answered."""
     return await consumer._fetcher._proc_offset_request(broker, topics)
 
 
@@ -33,7 +33,7 @@ def set_fetch_bytes(consumer: AIOKafkaConsumer, max_bytes: int) -> None:
 
 
 def has_coordinator(consumer: AIOKafkaConsumer) -> bool:
-    """Return whether a member of a group knows its coordinator."""
+    """Return whether a consumer has found its group's coordinator."""
     return getattr(consumer._coordinator, "coordinator_id", None) is not None
 
 
