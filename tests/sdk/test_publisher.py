@@ -9,12 +9,14 @@ from typing import Any
 import httpx
 import pytest
 
-from mnemolog import MemoryEvent
+from mnemolog import Memory, MemoryEvent, SessionEvent
 from mnemolog.cli.main import main
+from mnemolog.client import NotAllowed as Forbidden
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.producers import NotAllowed, NotPublished, Publisher
 from tests.support.examples import run_example
 from tests.support.sdk.servers import Server
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 CHAT = Path(__file__).parents[2] / "examples" / "chat.txt"
@@ -73,6 +75,24 @@ def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, te
         agent.publish(MemoryEvent(agent="a", user="i", text="x")).placed()
     with pytest.raises(NotPublished):
         agent.close()
+
+
+def test_each_client_publishes_with_a_token_that_cannot_read(server, tenant, tmp_path):
+    create = "tokens", "create", "--tenant", tenant
+    token, staff = server.operate(*create, "--role", "publisher")["token"], server.operate(*create)["token"]
+    with Memory(server.url, token=token) as memory:
+        for kind, publisher in (("direct", Publisher(server.url, token=token)), ("borrowed", memory.publisher())):
+            with publisher:
+                assert made(publisher.outcome(publisher.publish(SessionEvent(user="ann", session="s", type=kind)), 120))
+        with pytest.raises(Forbidden):
+            memory.events(user="ann")
+
+    data = {"user": "ann", "session": "s", "type": "shell"}
+    event = {"specversion": "1.0", "id": "1", "source": "shop", "type": "events.add.v1", "data": data}
+    (tmp_path / "events.jsonl").write_text(json.dumps(event))
+    assert main(["publish", str(tmp_path / "events.jsonl"), "--to", server.url, "--token", token]) == 0
+    with Memory(server.url, token=staff) as memory:
+        until(lambda: [event.type for event in memory.events(user="ann")] == ["direct", "borrowed", "shell"])
 
 
 def test_the_command_line_publishes_over_http(
