@@ -329,7 +329,7 @@ def test_a_long_session_shows_its_events_at_an_earlier_time(tab, memory):
     for _ in range(3):
         run.add_many([{"type": "late"}] * 70)
     visit(tab, f"session/long/{last.session_id}?at={last.created + timedelta(milliseconds=1):%Y-%m-%dT%H:%M:%S.%fZ}")
-    assert tab.read(".title .sub") == ["99 events"]
+    assert tab.read(".title .sub") == ["99 events · showing 0 to 198"]
     visit(tab, "session/long/019a9c3e-5f10-7a41-8b2c-0d4e6f708192")
     tab.see("There is no session with this id.")
 

@@ -184,10 +184,12 @@ def test_a_long_session_is_loaded_in_pages(tab, memory):
 
     visit(tab, "person/monitor")
     tab.click("watch")
-    tab.see("the latest 198 events, and 1 erased or expired")
+    tab.see("249 events · showing 149 to 248")
     assert read_texts(tab, "h1") == ["watch"]
-    assert read_texts(tab, ".bubble") == [f"Tick {number}" for number in range(51, 249)]
+    assert read_texts(tab, ".bubble") == [f"Tick {number}" for number in range(149, 249)]
 
+    tab.click("Show earlier events")
+    tab.see("showing 49 to 248")
     tab.click("Show earlier events")
     tab.see("249 events, and 1 erased or expired")
     assert read_texts(tab, ".bubble") == ["Corrected", *(f"Tick {number}" for number in range(1, 249))]

@@ -99,6 +99,7 @@ ROUTES = {
     ),
     "audit_show_usage": AUDIT,
     "audit_list_changes": AUDIT,
+    "audit_show_session": Row(403, 404, id="{session}"),
     "audit_show_overview": AUDIT,
     "audit_list_erasures": AUDIT,
     "audit_show_erasure": Row(403, 404, id="{erasure}"),

@@ -29,6 +29,7 @@ def read_audits(context: Context) -> Iterator[Step]:
     yield Request("GET /audit/changes", {**_PAGE, "find": "absent"})
     yield Request("GET /audit/changes", {**_PAGE, "writer": context.writer})
     yield Request("GET /audit/changes", {**_PAGE, "until": context.first_third_loaded}, label="of the first third")
+    yield Request("GET /audit/sessions/{id}", {"until": context.first_third_loaded}, ids={"id": context.session})
     yield Request(
         "POST /audit/search", body={**OWNER, "query": QUERY, "limit": 50, "threshold": 0, "as_of": format_now()}
     )

@@ -17,6 +17,7 @@ from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.past.history import HistoryEntry, LatestFields, history, make_entry
 from mnemolog.domain.aggregates.memory import MemoryRestored
 from mnemolog.domain.aggregates.message import MessageAdded
+from mnemolog.domain.aggregates.session import sequence_of
 from mnemolog.domain.aggregates.space import SaltCreated
 from mnemolog.domain.chat.steps import Call, read_all_calls
 from mnemolog.domain.codec import decode_fact
@@ -161,6 +162,8 @@ class BatchReader:
             and record.headers.get("tenant") == self._filter.tenant
             and record.headers.get("ce_type") != SaltCreated.TYPE
         ]
+        if (sequences := self._filter.sequences) is not None:
+            facts = [record for record in facts if _concerns_events(record.headers, sequences)]
         return facts if typed is None else _keep_typed(facts, typed, erasures=self._is_follower)
 
     async def _find_changes(
@@ -215,6 +218,11 @@ def _cut_batch(records: Sequence[FactRecord]) -> Sequence[FactRecord]:
 
 def _weigh(record: FactRecord) -> int:
     return len(record.value or b"") * (_ERASURE_WEIGHT if is_erasure(record.headers.get("ce_type", "")) else 1)
+
+
+def _concerns_events(headers: Mapping[str, str], sequences: range) -> bool:
+    subject = headers["ce_subject"]
+    return is_erasure(headers["ce_type"]) or (subject.startswith("event/") and sequence_of(subject) in sequences)
 
 
 def _keep_typed(records: Sequence[FactRecord], typed: set[int], *, erasures: bool) -> list[FactRecord]:

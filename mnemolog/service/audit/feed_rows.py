@@ -11,6 +11,7 @@ from mnemolog.domain.aggregates.person import PersonErasing
 from mnemolog.domain.erasure.owner import ErasedBelow, OwnerErased, is_visible
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.references import find_session_user
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.views import keys
@@ -116,7 +117,7 @@ def _find_row_owner(tenant: str, row: Row, rows: FactRows, erased_below: ErasedB
         return None
     if "invoker" in row:  # a memory or a message
         return Owner(row["agent"], row["invoker"]) if is_visible(row, erased_below) else None
-    if "space" in row:  # Sessions belong to the user who owns their space.
+    if "space" in row:  # a session
         space = rows.get(keys.space(tenant, row["space"])) or {}
-        return Owner(None, space["user"]) if "id" in space else None
+        return Owner(None, find_session_user(row["participants"][0], space["user"])) if "id" in space else None
     return Owner(None, row["user"])  # a space or a hold

@@ -60,7 +60,8 @@ ROWS = {
     "Erase a user": "people_erase",
     "Read the history, receipts and the usage log": """
         audit_show_history audit_show_state audit_replay audit_search_past audit_show_usage audit_list_changes
-        audit_show_overview audit_list_erasures audit_show_erasure audit_show_receipt audit_list_principals""",
+        audit_show_session audit_show_overview
+        audit_list_erasures audit_show_erasure audit_show_receipt audit_list_principals""",
     "Read the retention policy": "sap_read_retention datarobot_version",
     "Preview a new retention policy": "forgetting_preview",
     "Set the retention policy and legal holds": """

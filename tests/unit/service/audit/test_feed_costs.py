@@ -179,7 +179,8 @@ def test_the_newest_page_buffers_few_large_records(monkeypatch):
 
     async def read_all():
         ends = await newest_first.read_view_offsets(pipeline.store, 1)
-        reader = newest_first.NewestFirst(pipeline.log, pipeline.store, of_tenant("acme"), ends, 1_000, take)
+        facts = newest_first.FactList(of_tenant("acme"))
+        reader = newest_first.NewestFirst(pipeline.log, pipeline.store, facts, ends, 1_000, take)
         offsets = []
         while record := await reader.peek():
             offsets.append(record.offset)

@@ -36,11 +36,9 @@ export function renderMessages(messages, renderExtra = () => null) {
     const day = formatTime(created, "week");
     const isNewDay = day !== shownDay;
     shownDay = day;
-    const deleted = message.deleted?.at <= shownTime && message.deleted;
     const classes = [
       "article.turn",
       message.role !== "user" && "agent",
-      deleted && "hole",
       message.isPending && "pending",
       message.stored > shownTime && "later",
       id && id === route.id && "chosen",
@@ -64,12 +62,8 @@ export function renderMessages(messages, renderExtra = () => null) {
               h("span.chip.then", { title: "Not searched, given or learned until it has a reply" }, "pending"),
             renderExtra(message),
           ),
-          deleted
-            ? h("div.bubble", `Deleted on ${formatMoment(deleted.at)} by ${formatActor(deleted.actor)}.`)
-            : [
-                eventType ? renderEventBody(message.body) : renderBody(message),
-                message.calls?.map((call) => renderCall(call, renderExtra)),
-              ],
+          eventType ? [renderEventBody(message.body), renderMetadata(message.metadata)] : renderBody(message),
+          message.calls?.map((call) => renderCall(call, renderExtra)),
         ),
       ),
     ];
@@ -86,10 +80,11 @@ function renderProvenance({ created, stored, writer, updated, editor }) {
   ];
 }
 
-/** Return the placeholder for the erased events from `first` to `last`. */
-function renderGap(first, { last, time, actor }) {
+/** Return the placeholder for the erased or deleted events from `first` to `last`. */
+function renderGap(first, { last, time, actor, action }) {
   const events = first === last ? `Event ${first} was` : `Events ${first} to ${last} were`;
-  return h("p.erased", `${events} erased on ${formatMoment(time)} by `, userText(formatActor(actor)), ".");
+  const isChosen = route.id !== null && first <= Number(route.id) && Number(route.id) <= last;
+  return h(`p.erased${isChosen ? ".chosen" : ""}`, `${events} ${action} on ${formatMoment(time)} by `, userText(formatActor(actor)), ".");
 }
 
 export const renderWithdrawn = ({ withdrawn }) =>
@@ -131,6 +126,10 @@ function renderEventBody(body) {
     Object.keys(data).length > 0 && h("section.call", renderData(JSON.stringify(data, null, 2), LONG)),
   ];
 }
+
+/** Return an event's metadata as JSON; nothing if it has none. */
+export const renderMetadata = (metadata) =>
+  Object.keys(metadata ?? {}).length > 0 && h("section.call", h("div.from", "Metadata"), renderData(JSON.stringify(metadata, null, 2)));
 
 function renderBody({ text, technical, calls }) {
   if (calls?.length && (technical || !text)) return null;

@@ -5,166 +5,181 @@ import { $, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
 import { fetchLogCursor, watchErasures } from "../frame/feed.js";
 import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
-import { explainAuditor, hasRight, isAuditorOnly, makeLink, mayChange, route, showPastBanner } from "../frame/frame.js";
+import {
+  explainAuditor,
+  formatShownTime,
+  hasRight,
+  isAuditorOnly,
+  makeLink,
+  mayChange,
+  route,
+  saveRoute,
+  showPastBanner,
+} from "../frame/frame.js";
 import { showSlider } from "../frame/time.js";
-import { isWithdrawal } from "../log/facts.js";
 import { eraseEvent } from "../memories/erase.js";
 import { renderMessages } from "./messages.js";
+import { addEarlier, addLater, findRemovals, foldEvents, listAppends, openWindow, reloadWindow } from "./window.js";
 
-const FACTS_PER_PAGE = 200;
+/** The window follows the selected time once fewer events than this are left on one side of it. */
+const MARGIN = 10;
 
-export async function showSession(user, id) {
+/** Show a session, at the event whose sequence id is in the address. The user in the address is only for people to read. */
+export async function showSession(_user, id) {
   if (!hasRight("auditor")) {
     fill($("main"), h("div.empty", h("h1", "Session"), explainAuditor("Opening a session")));
     return;
   }
+  if (!/^\d{1,15}$/.test(route.id)) route.id = null;
   const cursor = await fetchLogCursor();
-  let log = await loadNewest(id);
-  await loadUntilShownTime(id, log);
+  let shown = await openWindow(id, { event: route.id, until: formatShownTime() });
+  if (!shown) {
+    await showMissing(id);
+    return;
+  }
 
-  const userLink = h("a");
-  const title = h("h1");
+  const heading = h("div.title");
   const summary = h("span.sub.small.num", { role: "status" });
   const slider = h("div");
   const area = h("div.talk");
-  let entries = [];
+  let loading = Promise.resolve();
 
-  function draw() {
-    const time = route.at ?? Infinity;
-    const { session, events } = foldSession([...log.first, ...entries], time);
-    if (!session.participants && !events.length) {
-      const reason = log.facts.length ? "This session has been deleted or erased." : "There is no session with this id.";
-      fill($("main"), h("div.empty", { role: "status" }, h("h1", "Session"), h("p", reason)));
-      return;
+  /** Replace the window with what `load` makes of it. Loads take turns, so that an old answer cannot bring back erased text. */
+  function change(load) {
+    const loaded = loading.then(async () => {
+      const changed = shown && (await load(shown));
+      if (changed === shown) return;
+      shown = changed;
+      await (shown ? keepScroll(area, drawLoaded) : showMissing(id));
+    });
+    loading = loaded.catch(() => {}); // The caller reports the error.
+    return loaded;
+  }
+  function renderMore(label, load) {
+    async function loadMore() {
+      await change(load);
+      // The button has been drawn again, so the keyboard focus moves to its successor.
+      const successor = [...area.querySelectorAll("[data-more]")].find((button) => button.textContent === label);
+      (successor ?? $("main")).focus({ preventScroll: true });
     }
-    const count = plural(events.filter(({ stored, deleted, withdrawn }) => stored <= time && !deleted && !withdrawn).length, "event");
-    const withdrawnCount = events.filter(({ withdrawn }) => withdrawn).length;
-    const erasures = findErasures(log.facts);
-    const erasedCount = erasures.size;
-    const owner = user || session.participants?.[0] || "";
-    userLink.href = isAuditorOnly() ? makeLink(["log"], { q: owner, at: null }) : makeLink(["person", owner]);
-    fill(userLink, userText(owner));
-    fill(title, userText(session.named ? session.deduplication_key : session.description || "Session"));
-    fill(
-      summary,
-      log.next ? `the latest ${count}` : count,
-      withdrawnCount > 0 && `, ${withdrawnCount} withdrawn`,
-      erasedCount > 0 && `, and ${erasedCount} erased or expired`,
-    );
-    const participant = session.participants?.[0] ?? owner;
+    return h("p.older", createMoreButton(label, loadMore));
+  }
+  function draw() {
+    const { session, first, last } = shown;
+    const events = foldEvents(shown, route.at ?? Infinity);
+    const removals = findRemovals(shown);
     const renderErase = ({ number }) =>
       mayChange() &&
       !isAuditorOnly() &&
-      h("button.link.small.danger.erase", { onclick: () => eraseEvent(participant, id, number) }, "Erase…");
+      h("button.link.small.danger.erase", { onclick: () => eraseEvent(session.user, id, number) }, "Erase…");
+    fill(summary, summarize(shown, events, removals));
     fill(
       area,
-      log.next && h("p.older", createMoreButton("Show earlier events", () => loadEarlier(id, log), drawLoaded)),
-      renderMessages(insertGaps(events.map(toMessage), erasures), renderErase),
-      !events.length && !log.next && h("p.empty", "This session has no events."),
+      first !== null && renderMore("Show earlier events", (current) => (current.first === null ? current : addEarlier(current))),
+      renderMessages(insertGaps(events.map(toMessage), removals), renderErase),
+      last !== null && renderMore("Show later events", (current) => (current.last === null ? current : addLater(current))),
+      !events.length && !removals.size && h("p.empty", "This session has no events."),
     );
     showPastBanner();
   }
-  function moveInTime() {
-    draw();
-    loadUntilShownTime(id, log).then((hasLoaded) => hasLoaded && drawLoaded(), (error) => showToast(error.message));
-  }
   function drawLoaded() {
-    entries = addTimes(log.facts);
-    showSlider(slider, entries, moveInTime);
+    const { user, name, description } = shown.session;
+    const href = isAuditorOnly() ? makeLink(["log"], { q: user, at: null }) : makeLink(["person", user]);
+    const title = h("h1", userText(name ?? (description || "Session")));
+    keepPlace(heading, () => fill(heading, h("a", { href }, userText(user)), h("span.quiet", "/"), title, summary));
+    showSlider(slider, listMarks(shown), moveInTime);
     keepPlace(area, draw);
   }
-  async function reload() {
-    const current = await loadNewest(id);
-    while (current.next && current.facts[0]?.version > log.facts[0]?.version) await loadEarlier(id, current);
-    log = current;
-    drawLoaded();
+  function followTime(current) {
+    if (!isNearEdge(current, route.at ?? Infinity)) return current;
+    route.id = null;
+    saveRoute();
+    return openWindow(id, { until: formatShownTime() });
   }
-  fill($("main"), h("div.head.ruled", h("div.title", userLink, h("span.quiet", "/"), title, summary), slider), area);
+  async function moveInTime() {
+    if (shown) draw();
+    await change(followTime).catch((error) => showToast(error.message));
+    reveal();
+  }
+  /** Scroll to the chosen event, or else to the last one that had been stored at the selected time. */
+  function reveal() {
+    const event = area.querySelector(".chosen") ?? [...area.querySelectorAll(".turn:not(.later)")].at(-1);
+    // On a small screen the slider does not stay on top, and must not be scrolled away while it is in use.
+    if (!slider.contains(document.activeElement) || getComputedStyle(slider.parentNode).position === "sticky")
+      event?.scrollIntoView({ block: "center" });
+  }
+
+  fill($("main"), h("div.head.ruled.stays", heading, slider), area);
   drawLoaded();
-  const isAffected = (changes) => changes.some(({ what }) => what === "erased" || what.endsWith("-deleted"));
-  if (log.facts.length) watchErasures(cursor, reload, { query: { stream: id }, isAffected });
+  if (route.id !== null || shown.first !== null) reveal();
+  watchErasures(cursor, () => change(reloadWindow), { query: { stream: id } });
 }
 
-const fetchChanges = (id, query) => request("audit/changes", { query: { stream: id, limit: FACTS_PER_PAGE, ...query } });
-
-/**
- * Load a session's newest `facts`, oldest first. `next` is the cursor for earlier ones, and `first` has the session's
- * creation, for the title. Every change to an event follows its append, so each loaded event is up to date.
- */
-async function loadNewest(id) {
-  const { entries, next } = await fetchChanges(id);
-  // The history also has soft-deleted events, but no pages.
-  if (next === null) return { first: [], facts: (await request("audit/history", { query: { stream: id } })).entries };
-  const oldest = await fetchChanges(id, { after: "start", limit: 1 });
-  return { first: addTimes(oldest.entries), facts: entries.toReversed(), next };
+async function showMissing(id) {
+  const { entries } = await request("audit/changes", { query: { stream: id, limit: 1 } });
+  const reason = entries.length ? "This session has been deleted or erased." : "There is no session with this id.";
+  fill($("main"), h("div.empty", { role: "status" }, h("h1", "Session"), h("p", reason)));
 }
 
-async function loadEarlier(id, log) {
-  const before = log.next;
-  const { entries, next } = await fetchChanges(id, { before });
-  // Another call may have loaded this page meanwhile.
-  if (log.next === before) Object.assign(log, { facts: [...entries.toReversed(), ...log.facts], next });
+/** Call `redraw`, and keep the first visible event where it is, although events may have been added above it. */
+function keepScroll(area, redraw) {
+  const measure = (event) => event.getBoundingClientRect().top;
+  const anchor = [...area.querySelectorAll("[data-id]")].find((event) => measure(event) >= 0);
+  const top = anchor && measure(anchor);
+  redraw();
+  const successor = anchor && area.querySelector(`[data-id="${anchor.dataset.id}"]`);
+  if (successor) $("main").scrollTop += measure(successor) - top;
 }
 
-/** Load earlier facts until half a page of them precedes the time that is shown. Return whether any were needed. */
-async function loadUntilShownTime(id, log) {
-  const countShown = () => log.facts.filter(({ time }) => Date.parse(time) <= route.at).length;
-  const loaded = log.facts;
-  while (route.at !== null && log.next && countShown() < FACTS_PER_PAGE / 2) await loadEarlier(id, log);
-  return log.facts !== loaded;
+/** Return whether the window must move to show a time. A chosen event holds it, unless the time precedes the window. */
+function isNearEdge(shown, time) {
+  const appends = listAppends(shown);
+  const earlier = appends.filter(({ at }) => at <= time).length;
+  if (shown.first !== null && earlier < MARGIN) return true;
+  return shown.last !== null && appends.length - earlier < MARGIN && route.id === null;
 }
 
-const addTimes = (facts) =>
-  facts.filter(({ time }) => time !== null).map((entry) => ({ ...entry, at: Date.parse(entry.time) }));
-
-/** Return the `time` and `actor` of each erasure that these facts show, by the sequence id of the erased event. */
-function findErasures(facts) {
-  const erasures = new Map();
-  for (const fact of facts) {
-    const { erased, took, expired, subject } = fact;
-    const subjects = expired ? Object.keys(expired) : erased || took ? [subject] : [];
-    for (const name of subjects.filter((name) => name.startsWith("event/")))
-      erasures.set(toSequenceId(name), { time: (erased ?? fact).time, actor: (erased ?? fact).actor });
-  }
-  return erasures;
+/** Return the slider's entries: the changes in the window, and the two ends of the whole session. */
+function listMarks(shown) {
+  const { created, last_stored: lastStored } = shown.session;
+  const times = [Date.parse(created), Date.parse(lastStored ?? created)];
+  // A batch has one time, and may fill the rest of the window. A step forward then needs a stop just after it.
+  if (shown.last !== null) times.push(...listAppends(shown).slice(-1).map(({ at }) => at + 1));
+  const marks = shown.entries.map((entry) => ({ ...entry, erased: Boolean(entry.took) }));
+  return [...marks, ...times.map((at) => ({ what: "event-appended", at }))].sort((left, right) => left.at - right.at);
 }
 
-/** Add a `gap` in the place of erased events. Consecutive events that one actor erased on one day share a gap. */
-function insertGaps(messages, erasures) {
+/** Count the events at the selected time. A window that lacks some of them can only give the present totals. */
+function summarize({ session, first, last }, events, removals) {
+  const stored = events.filter((event) => event.stored <= (route.at ?? Infinity));
+  const hasAll = first === null && (last === null || stored.length < events.length);
+  const withdrawn = hasAll ? stored.filter((event) => event.withdrawn).length : session.withdrawn;
+  const erased = [...removals.values()].filter(({ action }) => action === "erased").length;
+  const isWhole = first === null && last === null;
+  return [
+    !hasAll && route.at !== null && "now ",
+    plural(hasAll ? stored.length - withdrawn : session.events, "event"),
+    withdrawn > 0 && `, ${withdrawn.toLocaleString("en")} withdrawn`,
+    isWhole && erased > 0 && `, and ${erased.toLocaleString("en")} erased or expired`,
+    !isWhole && events.length > 0 && ` · showing ${events[0].number} to ${events.at(-1).number}`,
+  ];
+}
+
+/** Add a `gap` in the place of removed events. Consecutive events that one actor removed on one day share a gap. */
+function insertGaps(messages, removals) {
   const gaps = [];
-  for (const [number, erasure] of [...erasures].sort(([left], [right]) => left - right)) {
+  const identify = ({ action, actor, time }) => `${action} ${actor} ${formatTime(time, "day")}`;
+  for (const [number, removal] of [...removals].sort(([left], [right]) => left - right)) {
     const previous = gaps.at(-1)?.gap;
-    const isSameDay = previous && formatTime(previous.time, "day") === formatTime(erasure.time, "day");
-    if (isSameDay && previous.last === number - 1 && previous.actor === erasure.actor)
-      Object.assign(previous, erasure, { last: number });
-    else gaps.push({ number, gap: { ...erasure, last: number } });
+    if (previous?.last === number - 1 && identify(previous) === identify(removal)) Object.assign(previous, removal, { last: number });
+    else gaps.push({ number, gap: { ...removal, last: number } });
   }
   return [...messages, ...gaps].sort((left, right) => left.number - right.number);
 }
 
-const toSequenceId = (subject) => Number(subject.split("/").at(-1));
-
-/** Return a session and its events at a time. Later events are included as first written, and are shown dimmed. */
-function foldSession(entries, time) {
-  const session = {};
-  const events = new Map();
-  for (const entry of entries) {
-    const { what, subject, fields, at } = entry;
-    const event = events.get(subject);
-    if (what === "session-created") Object.assign(session, fields);
-    else if (what === "event-appended")
-      events.set(subject, { ...fields, number: toSequenceId(subject), stored: at, writer: entry.actor });
-    else if (at > time) continue;
-    else if (what === "session-updated") Object.assign(session, fields);
-    else if (isWithdrawal(entry) && event) event.withdrawn = fields.withdrawn;
-    else if (what === "event-updated" && event) Object.assign(event, fields, { updated: at, editor: entry.actor });
-    else if (what === "event-deleted" && event) event.deleted = entry;
-  }
-  return { session, events: [...events.values()] };
-}
-
 const toMessage = ({ emitter, type, created, ...event }) => ({
   ...event,
+  id: String(event.number),
   created: created ?? event.stored,
   role: emitter.type,
   speaker: emitter.id ?? emitter.type,

@@ -28,16 +28,31 @@ function chooseLabels(from, end) {
   return labels;
 }
 
-/** Create a slider over entries of the log; `wanted` selects those to step through. Its right end is the present. */
-function createSlider(entries, onMove, wanted = () => true) {
-  // The scale ends after the last entry, because the idle time since then would squeeze the marks together.
-  const first = entries[0].at,
-    last = entries.at(-1).at,
-    margin = (last - first) * 0.02 + MARGIN;
-  const from = first - margin,
-    end = last + margin,
-    span = end - from,
-    place = (time) => `calc(6px + (100% - 12px) * ${((time - from) / span).toFixed(5)})`;
+/** Return where the scale begins, and its length. It omits the idle time since the last entry, which would squeeze the marks. */
+function measureScale(entries) {
+  const length = entries.at(-1).at - entries[0].at;
+  const margin = length * 0.02 + MARGIN;
+  return { from: entries[0].at - margin, span: length + 2 * margin };
+}
+
+/** Return the scale's labels, and a mark for each entry that does not coincide with another. */
+function renderScale(entries, { from, span }) {
+  const place = (time) => ({ css: { left: `calc(6px + (100% - 12px) * ${((time - from) / span).toFixed(5)})` } });
+  const styleOf = (entry) => (entry.erased ? ".erased" : entry.what.endsWith("-added") ? "" : ".changed");
+  const distinct = new Map(entries.map((entry) => [Math.round(((entry.at - from) / span) * STEPS) + styleOf(entry), entry]));
+  return [
+    chooseLabels(from, from + span).map(([time, text]) => h("span.day", place(time), text)),
+    [...distinct.values()].map((entry) => h(`span.tick${styleOf(entry)}`, place(entry.at))),
+  ];
+}
+
+/** Create a slider, whose right end is the present. `update` gives it its entries, and leaves the controls in place. */
+function createSlider(onMove, wanted = () => true) {
+  let from, span;
+  /** The times that a step can reach, each just before a change. */
+  let stops = [];
+  let stepping = Promise.resolve();
+  const scale = h("div");
   const toggleField = (on) => {
     field.hidden = !on;
     label.hidden = on;
@@ -57,7 +72,8 @@ function createSlider(entries, onMove, wanted = () => true) {
     "aria-label": "As of which date and time",
     onblur: () => toggleField(false),
     onchange: () => {
-      if (field.value) moveTo(Date.parse(field.value));
+      // The field has whole seconds, and what was written during that second belongs to it.
+      if (field.value) moveTo(Date.parse(field.value) + 999);
     },
   });
   const slide = h("input", { type: "range", min: 0, max: STEPS, "aria-label": "As of when" });
@@ -70,34 +86,28 @@ function createSlider(entries, onMove, wanted = () => true) {
     route.at = time === null || time >= Date.now() ? null : time;
     saveRoute();
     set();
-    onMove();
+    return onMove();
   };
   const readSlider = () =>
     moveTo(Number(slide.value) === STEPS ? null : Math.round(from + (slide.value / STEPS) * span));
   // Search results need a request, so they follow only when the slider is released.
   slide.addEventListener("input", () => route.q || readSlider());
   slide.addEventListener("change", () => route.q && readSlider());
-  hooks.step = (direction) => {
-    const at = route.at ?? Infinity,
-      times = entries.filter(wanted).map((entry) => entry.at - 1); // just before each change
-    moveTo(direction < 0 ? (times.findLast((t) => t < at) ?? times[0] ?? null) : (times.find((t) => t > at) ?? null));
-  };
-  set();
-  const styleOf = (entry) => (entry.erased ? ".erased" : entry.what.endsWith("-added") ? "" : ".changed");
-  const distinct = new Map(
-    entries.map((entry) => [Math.round(((entry.at - from) / span) * STEPS) + styleOf(entry), entry]),
-  );
-  const ticks = [...distinct.values()].map((entry) =>
-    h(`span.tick${styleOf(entry)}`, { css: { left: place(entry.at) } }),
-  );
-  return h(
+  function step(direction) {
+    const at = route.at ?? Infinity;
+    return moveTo(direction < 0 ? (stops.findLast((stop) => stop < at) ?? route.at) : (stops.find((stop) => stop > at) ?? null));
+  }
+  // A step waits for the one before it, which may still be loading the next stops.
+  hooks.step = (direction) => (stepping = stepping.then(() => step(direction)));
+  function update(entries) {
+    ({ from, span } = measureScale(entries));
+    stops = entries.filter(wanted).map((entry) => entry.at - 1);
+    fill(scale, renderScale(entries, { from, span }));
+    set();
+  }
+  const element = h(
     "div.time",
-    h(
-      "div.track",
-      chooseLabels(from, end).map(([time, text]) => h("span.day", { css: { left: place(time) } }, text)),
-      ticks,
-      slide,
-    ),
+    h("div.track", scale, slide),
     h(
       "div.tools",
       { "data-repeats": true },
@@ -111,9 +121,22 @@ function createSlider(entries, onMove, wanted = () => true) {
       h("button.little", { onclick: () => hooks.step(1), "aria-label": "Next change", title: "Next change  ]" }, "›"),
     ),
   );
+  return { element, update };
 }
 
-/** Put a slider for these entries into `node`, unless the user is working with the one that is there. */
+const sliders = new WeakMap();
+
+/**
+ * Show a slider in `node` over entries of the log, oldest first. `wanted` selects those to step through, and `onMove` may
+ * return a promise. Later calls for the same node only replace the entries, so the focus stays where it is.
+ */
 export function showSlider(node, entries, onMove, wanted) {
-  if (!node.contains(document.activeElement)) fill(node, entries.length > 0 && createSlider(entries, onMove, wanted));
+  if (!entries.length) {
+    fill(node);
+    return;
+  }
+  if (!sliders.has(node)) sliders.set(node, createSlider(onMove, wanted));
+  const { element, update } = sliders.get(node);
+  update(entries);
+  if (!node.contains(element)) fill(node, element);
 }

@@ -61,6 +61,9 @@ export const isReadMark = (entry) => entry.what === "message-read" && !marksUnre
 /** An undo withdraws or reinstates an event with an update, which is no edit. */
 export const isWithdrawal = ({ what, fields }) => what === "event-updated" && fields.withdrawn !== undefined;
 
+/** Return the sequence id in the subject of an event's entry, or null for any other subject. */
+export const findSequenceId = (subject) => (subject.startsWith("event/") ? Number(subject.slice("event/".length)) : null);
+
 export function describeAction(entry) {
   if (marksUnread(entry)) return "to be learned again";
   if (isWithdrawal(entry)) return entry.fields.withdrawn ? "withdrawn" : "reinstated";
@@ -126,11 +129,12 @@ export function renderFactText(entry) {
     : h("span.quiet", kind);
 }
 
-/** Return a link to an entry's session. The session's name is filled in when its first entry has been loaded. */
+/** Return a link to an entry's event, or else to its session. The session's name is filled in when it has been loaded. */
 function linkToSession(entry, id) {
-  const link = h("a", { href: makeLink(["session", entry.invokerID ?? "", id], { at: null }) }, "Open the session");
-  request("audit/changes", { query: { stream: id, after: "start", limit: 1 } })
-    .then(({ entries: [first] }) => first?.fields?.named && fill(link, userText(first.fields.deduplication_key)))
+  const href = makeLink(["session", entry.invokerID ?? "", id], { at: null, id: findSequenceId(entry.subject) });
+  const link = h("a", { href }, "Open the session");
+  request(`audit/sessions/${id}`, { query: { limit: 1 } })
+    .then(({ name }) => name !== null && fill(link, userText(name)))
     .catch(() => {}); // The link works without the name.
   return link;
 }
@@ -161,6 +165,7 @@ export function showFact(entry) {
         ["User", entry.invokerID && userText(entry.invokerID)],
         ["Agent", entry.agentID && userText(entry.agentID)],
         ["Session", kind === "session" && linkToSession(entry, id)],
+        ["Sequence id", findSequenceId(entry.subject)?.toString()],
         ["Position", h("span.mono", entry.position)],
         ["Stream", h("button.link.mono", { onclick: () => copyText(entry.stream, "Name") }, entry.stream)],
         ["Command", h("button.link.mono", { onclick: () => copyText(entry.command, "Id") }, entry.command)],
