@@ -47,7 +47,8 @@ try:
     # `PyOS_setsig` changes the signal's action in the operating system, but not the handler that Python has recorded.
     # Unlike `signal.signal`, it works from any thread.
     _set_action: Any = PYFUNCTYPE(c_void_p, c_int, c_void_p)(("PyOS_setsig", pythonapi))
-except (ImportError, AttributeError):  # Python was built without libffi, so the handler is never dormant.
+except (ImportError, AttributeError):
+    # Python was built without libffi, so our signal handler has to stay active all the time.
     _set_action = None
 
 
@@ -131,7 +132,7 @@ def install() -> None:
 
 
 def register(work: Work) -> None:
-    """Complete `work` before this process ends. Call this whenever work is added.
+    """Register `work` to be completed before this process ends. Call this whenever more work is added.
 
     If the process is already ending, the work is completed immediately, because there will be no later chance.
     """
@@ -220,7 +221,7 @@ def _rest_handler() -> None:
     if _set_action and is_unneeded:
         for number in _list_handled():
             _process.dormant_action = _set_action(number, None) or _process.dormant_action
-        # Another thread has published since the check above, so the handler is needed after all.
+        # If another thread has published since the check above, the signal handler is needed after all.
         if _process.work is not None:
             _wake_handler()
 
@@ -237,7 +238,7 @@ def _wake_handler() -> None:
 
 
 def _list_handled() -> list[int]:
-    """Return the signals that still have our handler, because the program has not set its own."""
+    """Return the signals that still use our handler, which are those for which the program has not set its own."""
     return [number for number in _SIGNALS if _get_handler(number) is _on_sigterm]
 
 
@@ -260,7 +261,7 @@ def _watch_wakeups() -> None:
         return
 
     def watch(main_thread: int) -> None:
-        # Reading fails if the program closes all of its file descriptors.
+        # Stop quietly if the read fails, which happens if the program closes all of its file descriptors.
         with suppress(OSError):
             while numbers := os.read(reading, 64):
                 time.sleep(_REPEAT_SECONDS)

@@ -70,7 +70,7 @@ def list_required_texts(condition: Condition) -> list[str]:
 
 
 def build_prefilter(condition: Condition | None, fields: Collection[str]) -> Prefilter | None:
-    """Return a prefilter for stored rows, or None if it could not reject any.
+    """Build a quick text test that rejects rows which cannot match, or return None if it would reject nothing.
 
     `fields` lists the document's fields whose values are stored in the row, possibly under other names.
     """
@@ -99,15 +99,16 @@ def _list_comparison_clues(test: Comparison, *, has_stored_key: bool) -> list[_C
     if test.spelling is None:
         return by_value + ([] if name is None else [_Text(f'{name}":')])
 
-    # An operator without its dollar sign, such as "in", may instead be the last part of the key.
+    # A word without a dollar sign, such as "in", may be either an operator or the last part of the key, so allow both.
     as_key = _list_value_clues(_encode_last_step(test.spelling), "$in", test.values)
     return _join_options([by_value, as_key]) + ([_Text(name)] if name else [])
 
 
 def _encode_last_step(path: str) -> str | None:
-    """Return the last step of a path as JSON without quotes, or None if it may select an item of a list.
+    """Return the last step of a path, JSON-escaped but without quotes, or None if it may be a list index.
 
-    Without the opening quote, the `b":` of the path "a.b" is found in both {"a":{"b":1}} and {"a.b":1}.
+    Omitting the opening quote lets the search text for the path "a.b", which is `b":`, match both {"a":{"b":1}} and
+    {"a.b":1}.
     """
     step = path.rpartition(".")[2]
     return None if is_position(step) else canonical_json.quote(step)[1:-1]

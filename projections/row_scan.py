@@ -21,7 +21,7 @@ from mnemolog.projections.scans import evaluate_in_turn
 
 _STEP_BYTES = 256 << 10
 _ALL_STEPS_BYTES = 4 << 20
-"""The maximum number of bytes to read in one step of all indexes together.
+"""The maximum number of bytes that one step of the scan reads, across all indexes.
 
 It is divided by the number of comparisons in the condition, since each comparison adds work per byte.
 """
@@ -68,7 +68,7 @@ class RowScan:
         )
 
     async def read(self, count: int) -> list[ScannedRow]:
-        """Return up to `count` entries, or fewer if they are large. The list is empty only at the end."""
+        """Return up to `count` entries, or fewer if they are large. An empty list means that the scan is finished."""
         entries: list[ScannedRow] = []
         size = 0
         while len(entries) < count and size < _BATCH_BYTES and (more := await self._merged.read(count - len(entries))):
@@ -99,7 +99,7 @@ class RowScan:
 
 
 def _apply_prefilter(prefilter: Prefilter, rows: Sequence[StoredEntry], size: int) -> list[ScannedRow]:
-    """Drop the rows that the prefilter rejects from a step of `size` bytes.
+    """Remove the rows that the prefilter rejects from a batch, whose total size is `size` bytes.
 
     The last entry is always kept, though without its row if it is rejected. The bytes of the dropped rows are added to
     that entry's size, so that the sizes still add up to `size`.

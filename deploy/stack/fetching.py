@@ -11,7 +11,10 @@ from filelock import FileLock
 
 @contextmanager
 def lock_download(folder: Path) -> Iterator[None]:
-    """Hold the download lock of a folder. The caller must then check again whether the folder exists."""
+    """Lock a download folder against other processes.
+
+    Once it has the lock, the caller must check again whether the folder exists.
+    """
     folder.parent.mkdir(parents=True, exist_ok=True)
     with FileLock(folder.with_name(f"{folder.name}.lock")):
         yield

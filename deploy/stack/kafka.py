@@ -82,7 +82,7 @@ class Login:
 
     @property
     def settings(self) -> Mapping[str, str]:
-        """The broker's settings. Inter-broker connections log in as the first user."""
+        """The broker settings that enable these logins. Brokers connect to each other as the first user."""
         name, password = next(iter(self.users.items()))
         users = " ".join(f'user_{user}="{secret}"' for user, secret in self.users.items())
         module = "org.apache.kafka.common.security"
@@ -162,7 +162,7 @@ def reserve_port(port: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A broker's position in a cluster: its number (from 1), the controller ports and the cluster id."""
+    """Describes a broker's place in a cluster: its number (from 1), the controller ports and the cluster id."""
 
     number: int
     controllers: Sequence[int]
@@ -265,7 +265,7 @@ class Broker:
             self._process = None
 
     def _configure(self) -> None:
-        """Write the settings, because the port may have changed."""
+        """Write the broker's configuration file. This is repeated on a restart, because the port may have changed."""
         self.folder.mkdir(parents=True, exist_ok=True)
         node = self._node
         kind = "SASL_SSL" if self._login else "PLAINTEXT"

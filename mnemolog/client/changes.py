@@ -77,7 +77,7 @@ class Follower:
         self._follows = follow
         self._has_connected = self._has_warned = False
         self.pause: float | None = 0.0
-        """The seconds to wait before the next request, or None at the end."""
+        """The number of seconds to wait before the next request, or None if there is nothing more to read."""
 
     def make_request(self) -> ClientRequest[_ChangePage]:
         """Return the request for the next page."""
@@ -201,7 +201,8 @@ _READ_PAGE = Shaped(_Response, _read_page)
 
 def _read_change(entry: _Entry) -> Change:
     what = entry.what
-    kind, _, identifier = entry.subject.rpartition("/")  # `event/7`, `message/ID`, or the stream's own id
+    # The subject is `event/7`, `message/ID`, or just the id of the stream.
+    kind, _, identifier = entry.subject.rpartition("/")
     is_event = kind == "event"
     return Change(
         cursor=entry.cursor,

@@ -43,8 +43,8 @@ class EventTally:
         ):
             message = 'by: must be a name or a list of names, such as ["body.tool", "day"]'
             raise Invalid(message)
-        # Without an explicit time zone, ask for quarter hours and add them up into local days here. We cannot send the
-        # local zone to the server, because Python cannot tell its name.
+        # If no time zone is given, ask the server to group by quarter hour, and combine those groups into local days
+        # here. We cannot send the local zone to the server, because Python cannot tell its name.
         self._fields = [name if filters.get("timezone") else _QUARTER_HOURS.get(name, name) for name in map(str, names)]
         self._is_single = isinstance(by, str)
         self._summed = summed
@@ -78,7 +78,7 @@ class EventTally:
         return Counter(self._list_totals())
 
     def _list_totals(self) -> dict[Any, Any]:
-        """Return the total of each group, sorted by group, and warn of a path that may be a typo. Raises Invalid."""
+        """Return each group's total, sorted by group. Warns if a path looks like a typo, and may raise Invalid."""
         for position, field in enumerate(self._fields):
             if self._parts and is_path(field) and all(key[position] is None for key in self._parts):
                 _log.warning("none of the matching events has a value at %s; check the path", field)

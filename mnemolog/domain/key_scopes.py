@@ -21,7 +21,9 @@ def make_prefix(scope: str) -> str:
 
 
 def find_scope(command: Command) -> str | None:
-    """Return the user that a command names, or else the id of its target. A command for the whole tenant has neither.
+    """Return the scope of a command's idempotency key: the user that it names, or else the id of its target.
+
+    Returns None for a command that applies to the whole tenant.
 
     We use the item's id instead of its owner's name, because the owner cannot be looked up when a deletion is retried.
     """
@@ -44,7 +46,7 @@ def find_scope(command: Command) -> str | None:
 
 
 def scope_event_id(scope: str | None, event_id: str) -> str:
-    """Return the scoped key of a published event. A long key is hashed, because it must fit into `reply_to`."""
+    """Add the scope's prefix to a published event's key. A long key is hashed, so that it fits into `reply_to`."""
     if scope is None:
         return event_id
     key = make_prefix(scope) + event_id
@@ -52,7 +54,7 @@ def scope_event_id(scope: str | None, event_id: str) -> str:
 
 
 def scope_replies(scope: str | None, command: Command) -> Command:
-    """Return a command whose replies refer to their questions by the scoped keys."""
+    """Add the scope's prefix to each `reply_to` key in a command, so that it matches the question's stored key."""
     scoped = {
         index: part.model_copy(update={"reply_to": scope_event_id(scope, part.reply_to)})
         for index, part in enumerate(command.parts)

@@ -35,7 +35,7 @@ def answer_no_content() -> Response:
 
 _API = "/api/v2"
 _NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())})
-"""The path prefixes whose errors follow RFC 9457."""
+"""The first path segments of mnemolog's own routes, whose errors follow RFC 9457."""
 PROBLEM = "application/problem+json"
 
 
@@ -73,7 +73,7 @@ def speaks_datarobot(path: str) -> bool:
 
 
 def speaks_native(path: str) -> bool:
-    """Return whether a path is a native route, or the console's copy of one."""
+    """Return whether a path is one of mnemolog's own routes, including the same route under `/console/api`."""
     return path.removeprefix("/console/api").lstrip("/").partition("/")[0] in _NATIVE
 
 

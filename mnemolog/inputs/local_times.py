@@ -84,7 +84,8 @@ def format_time(value: object, *, is_end: bool = False) -> object:
 
 
 def _format_day(day: str, *, is_end: bool) -> str:
-    with suppress(ValueError):  # A malformed date gets a clear error during validation.
+    # Leave a malformed date unchanged, because validation gives a clearer error later.
+    with suppress(ValueError):
         instant = from_text(add_offset(check_local_time(day), None, is_end=is_end))
         # If the local day is the same as the UTC day, keep the plain date, so that other clients produce the same
         # command.

@@ -24,14 +24,14 @@ _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct",
 _AGO = re.compile(
     r"(?P<count>\d{1,6}|an?|one)\s*(?P<unit>s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?"
 )
-"""`90m`, `2 days ago` or `an hour ago`."""
+"""Matches a duration such as `90m`, `2 days ago` or `an hour ago`."""
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _ELAPSED_UNITS = frozenset({"s", "sec", "second", "m", "min", "minute", "h", "hour"})
 """These units measure elapsed time, regardless of daylight saving. Longer units follow the calendar."""
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d{2}))?(?::(\d{2})(?:[.,](\d{1,6}))?)?\s*(am|pm)?")
-"""`14:30`, `14:30:05.25` or `2pm`. The groups are hour, minute, second, fraction, and am or pm."""
+"""Matches `14:30`, `14:30:05.25` or `2pm`. The groups are hour, minute, second, fraction, and am or pm."""
 _DATES = (
-    # 2026-12-18, 2026/12/18, or the month 2026-12
+    # ^Matches 2026-12-18, 2026/12/18, or a month such as 2026-12.
     re.compile(r"(?P<year>\d{4})[-/.](?P<month>\d{1,2})(?:[-/.](?P<day>\d{1,2}))?"),
     # 18.12.2026
     re.compile(r"(?P<day>\d{1,2})\.(?P<month>\d{1,2})\.(?P<year>\d{4})"),
@@ -41,7 +41,7 @@ _DATES = (
     re.compile(r"(?P<name>[a-z]{3,9})\.? (?P<day>\d{1,2}),? (?P<year>\d{4})"),
 )
 _AMBIGUOUS = re.compile(r"\d{1,2}/\d{1,2}/\d{2,4}.*")
-"""A date such as `01/02/2026`, which may begin with the day or the month."""
+"""Matches a date such as `01/02/2026`, which could start with either the day or the month."""
 _MICROS_BY_DIGITS = {10: 1_000_000, 13: 1_000, 16: 1}
 """The unit of a Unix time, by its length: seconds, milliseconds, or microseconds as in a published fact."""
 _NOON = 12
@@ -120,7 +120,8 @@ def _parse_iso(text: str) -> datetime | None:
         return None
 
     try:
-        if leap := re.fullmatch(r"(.*:\d{2}):60(.*)", text):  # a leap second, which Python does not support
+        # This is a leap second, which Python does not support.
+        if leap := re.fullmatch(r"(.*:\d{2}):60(.*)", text):
             return datetime.fromisoformat(check_local_time(f"{leap[1]}:59{leap[2]}")) + timedelta(seconds=1)
         return datetime.fromisoformat(check_local_time(text))
     except ValueError:
@@ -165,7 +166,8 @@ def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
     today = local_now.date()
     day_offset = {"": 0, "today": 0, "yesterday": -1, "tomorrow": 1}.get(text)
     if day_offset is None and text in _DAYS:
-        day_offset = -((today.weekday() - _DAYS.index(text) - 1) % 7 + 1)  # the most recent such weekday before today
+        # A weekday means its most recent occurrence before today.
+        day_offset = -((today.weekday() - _DAYS.index(text) - 1) % 7 + 1)
     if day_offset is not None:
         return today + timedelta(days=day_offset), today + timedelta(days=day_offset + 1)
 

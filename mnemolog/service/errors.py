@@ -180,6 +180,6 @@ def _describe_field(field: FieldError) -> str:
 
 
 def refused_write(detail: str, error: WriteRefused) -> ServiceError:
-    """Return the error for a write that the log has refused. Its status tells clients whether to retry."""
+    """Build the ServiceError for a write that the log refused. Its status tells clients whether to retry."""
     reason = Failure.NETWORK_DISK if isinstance(error, NetworkDisk) else Failure.AWAY
     return ServiceError(reason, detail, retry_after=error.retry_after)

@@ -14,7 +14,8 @@ from mnemolog.domain.aggregates.session_commands import EventType
 
 _MOST_TYPES = 50
 _ONE_TYPE = TypeAdapter[str](EventType)
-_LIST_AS_TEXT = re.compile(r"""\[\s*(["']).*\1\s*\]""", re.DOTALL)  # such as `["paid","sent"]` or `['paid']`
+# Matches a list written as text, such as `["paid","sent"]` or `['paid']`.
+_LIST_AS_TEXT = re.compile(r"""\[\s*(["']).*\1\s*\]""", re.DOTALL)
 
 
 def _list_types(value: object, validate: ValidatorFunctionWrapHandler) -> list[str]:

@@ -32,7 +32,8 @@ def limit_to_adding(principal: Principal, command: Command) -> Command:
     """
     if not isinstance(command, _PUBLISHED):
         principal.refuse_limit("publisher")
-    # Learning and imports add data too, but they also change existing memories.
+    # Learning and imports also add data, but they do not count as only adding, because they can change existing
+    # memories.
     principal.require_writing(only_adds=command.ADDS and command.SENDER == "agent")
     if not (isinstance(command, PutMemory) and principal.has_limit("appender")):
         return command

@@ -32,7 +32,7 @@ class Identity:
 
     @property
     def is_known(self) -> bool:
-        """Whether the server has revealed anything about itself."""
+        """Whether the server's INFO output contained anything that identifies it."""
         return bool(self.process or self.replication)
 
     @property

@@ -119,7 +119,8 @@ class Link:
 
         Raises WriteRefused if Kvrocks' disk is full, and Corrupt if only some of the commands succeed.
         """
-        # This is safe in one round trip: if Redis refuses to queue any command, it runs none of them (EXECABORT).
+        # It is safe to send the whole transaction in one round trip, because if Redis refuses to queue any command, it
+        # runs none of them (EXECABORT).
         *_, replies = await self.ask(("MULTI",), *commands, ("EXEC",))
         for reply in replies or ():
             if isinstance(reply, Exception):

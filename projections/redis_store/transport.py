@@ -34,7 +34,7 @@ _T = TypeVar("_T")
 RedisNode = str | bytes | int | BlockingConnectionPool
 """Identifies a node, either by one of its keys or by its pool."""
 _KEYLESS = frozenset({"BGREWRITEAOF", "BGSAVE", "CONFIG", "INFO", "PING", "SCAN"})
-"""Commands whose first argument is not a key. They are sent to the seed."""
+"""Commands whose first argument is not a key. They are sent to the default (seed) node."""
 _MAX_REDIRECTS = 5
 """The maximum number of cluster redirects to follow before giving up."""
 

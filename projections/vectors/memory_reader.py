@@ -31,7 +31,7 @@ class Page(NamedTuple):
 
 @runtime_checkable
 class _Skimmable(Protocol):
-    """A log that can skip the facts of sessions without decoding them."""
+    """A log that can skip facts about sessions without decoding them."""
 
     async def skim_facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]: ...
 
@@ -53,7 +53,7 @@ class MemoryReader:
         return projected.offset if projected else 0
 
     async def read_records(self, start: int, limit: int) -> Sequence[FactRecord]:
-        """Read up to `limit` records, starting at an offset. Facts of sessions may be left out."""
+        """Read up to `limit` records, starting at an offset. Facts about sessions may be skipped."""
         return await self._read_facts(self._partition, start, limit)
 
     async def read_page(self, start: int, limit: int) -> Page:

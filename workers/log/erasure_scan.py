@@ -27,7 +27,7 @@ class ErasureScan:
         self._log = log
         self._partitions = partitions
         self._scanned: dict[int, range] = {}
-        """The offsets that have been read, by partition."""
+        """The range of offsets that has already been scanned in each partition."""
         self._since: dict[int, int] = {}
         self._erasures: list[PersonErasure] = []
 

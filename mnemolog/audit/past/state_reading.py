@@ -30,7 +30,10 @@ _FILLED_CHARACTERS = 1 << 20
 Without this limit, many small rows that repeat one long system message could make a batch huge.
 """
 _TextName = tuple[str, str, str, str]
-"""Identifies a system message by agent, user, conversation and id. After an import, users may share an id."""
+"""Identifies a system message by agent, user, conversation and id.
+
+The id alone is not enough, because an import can give two users messages with the same id.
+"""
 
 
 class StateReading:

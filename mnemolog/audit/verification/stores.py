@@ -64,7 +64,10 @@ class FoldedViews:
         """`project` returns the changes that a fact makes to the views; `mapping` creates the containers for them."""
         self._project = project
         self.packed: MutableMapping[str, bytes] = mapping()
-        """Each row's JSON and index positions. They stay encoded, since rows are compared as text and rarely change."""
+        """The JSON and index positions of each row, packed into bytes.
+
+        They are kept encoded because rows are compared as text, and rarely change.
+        """
         self.rows: Mapping[str, dict[str, Any]] = _Decoded(self.packed, lambda text, _: canonical_json.reread(text))
         self.places: Mapping[str, _Places | None] = _Decoded(self.packed, lambda _, places: places)
         """Each row's index and score, by row key and index family."""

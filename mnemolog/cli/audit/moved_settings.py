@@ -26,7 +26,10 @@ def write_source_settings(export: Path, settings: Settings) -> None:
 
 
 def read_source_settings(export: Path) -> dict[str, Any] | None:
-    """Return the exported settings that differ from the defaults, or None if the export has none. Raises Malformed."""
+    """Return the exported settings that differ from the defaults. Raises Malformed if they cannot be read.
+
+    The result is None if the export contains no settings.
+    """
     file, defaults = export / _FILE, Settings()
     try:
         exported = dict(json.loads(file.read_bytes()))
@@ -55,6 +58,6 @@ def require_source_settings(source: Mapping[str, Any], named: Mapping[str, Any])
 
 
 def keep_source_settings(folder: Path, source: Mapping[str, Any], named: Mapping[str, Any]) -> None:
-    """Save the exported settings in a data folder. The folder's and the caller's own values take precedence."""
+    """Save the exported settings in a data folder, unless the folder or the caller already sets those values."""
     kept = read_kept(folder)
     keep_settings(folder, {**{name: value for name, value in source.items() if name not in kept}, **named})

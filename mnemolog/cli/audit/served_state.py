@@ -27,12 +27,12 @@ class State(Protocol):
 
     @property
     def rows(self) -> Sequence[PastRow]:
-        """The rows that are still readable."""
+        """The rows that existed at that time and have not been erased since."""
         ...
 
     @property
     def lost(self) -> Sequence[Erased]:
-        """The items that have been erased since."""
+        """The items that existed at that time, but have been erased since."""
         ...
 
     @property

@@ -47,7 +47,7 @@ class SharedRow(NamedTuple):
 
 
 class SharedRows:
-    """Compares the rows of tables with an agent's shared memories."""
+    """Converts table rows into shared memories, and checks them against the agent's existing shared memories."""
 
     def __init__(self, target: Target, agent: str) -> None:
         self._report = target.report
@@ -80,7 +80,7 @@ class SharedRows:
                 yield memory
 
     def _find_earlier_forms(self, row: SharedRow) -> list[tuple[Entry, bool]]:
-        """Return the memories that store this row in an earlier form, each paired with whether it was edited.
+        """Return the memories that store this row in an older format, each with a flag for whether it was edited.
 
         A memory counts as edited if it was corrected or retired.
         """

@@ -54,7 +54,10 @@ class Trace(NamedTuple):
     is_withheld: bool = False
 
     def matches(self, tenant: str | None, source: str | None, event_id: str | None) -> bool:
-        """Return whether the record passes these filters. An id also matches the command ids derived from it."""
+        """Return whether the record has the given tenant, source and event id. A filter that is None matches anything.
+
+        An event id also matches a command whose id was derived from it.
+        """
         sender = self.sender
         if tenant not in {None, sender.tenant} or source not in {None, sender.source}:
             return False
@@ -104,7 +107,10 @@ def trace_event(record: CommandRecord) -> Trace:
 
 
 def trace_command(record: CommandRecord) -> Trace:
-    """Return the origin of a record in the command log, which may be an event that was meant for the inbox."""
+    """Return the origin of a record in the command log.
+
+    The record may also be an event that was meant for the inbox, but was sent to the wrong topic.
+    """
     headers = record.headers
     if "actor" not in headers and "tenant" not in headers:
         return trace_event(record)
@@ -149,7 +155,7 @@ def read_erasure(record: CommandRecord) -> PersonErasure | None:
 
 
 def withhold_erased(trace: Trace, erasures: Iterable[PersonErasure]) -> Trace:
-    """Return a trace without its source and id if they may be about an erased user."""
+    """Remove the source and id from a trace if they may identify an erased user."""
     if not any(
         erasure.covers(trace) or (trace.time <= erasure.time and erasure.is_named_in(trace.sender))
         for erasure in erasures

@@ -6,7 +6,7 @@ import math
 from decimal import ROUND_HALF_DOWN, ROUND_HALF_UP, Context, Decimal
 
 _SAFE_CHARACTERS = 16
-"""A decimal of up to this many characters needs no check, because a double reproduces any 15 digits."""
+"""Decimals up to this length are always exact enough, because a double preserves any 15 significant digits."""
 _MOST_DIGITS = 767
 """The maximum number of significant digits in the exact decimal value of a double."""
 

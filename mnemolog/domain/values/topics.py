@@ -66,7 +66,8 @@ def find_lossy_settings(kept_by: Mapping[str, str], actual: Mapping[str, str]) -
 
 def _is_safe(name: str, actual: str, safe: str) -> bool:
     if name == RETENTION:
-        return not 0 <= int(actual) < int(safe)  # A negative value means no limit.
+        # Kafka treats a negative retention time as unlimited.
+        return not 0 <= int(actual) < int(safe)
     return actual.lower() == safe.lower()
 
 
@@ -85,7 +86,8 @@ _COMMANDS_KEPT_BY = {
     "cleanup.policy": "delete",
     "message.timestamp.type": "LogAppendTime",
     "retention.bytes": "-1",
-    RETENTION: str(_DAY_MS),  # Unread records must outlast an outage of the workers.
+    # Keep unread records long enough to survive an outage of the workers.
+    RETENTION: str(_DAY_MS),
     UNCLEAN_ELECTIONS: "false",
 }
 TOPICS = (

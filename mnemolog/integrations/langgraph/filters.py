@@ -22,7 +22,7 @@ _OPERATORS = ("$eq", "$ne", "$in", *_ORDERS)
 _MAX_CONDITIONS, _MAX_OPTIONS, _MAX_TEXT = 10, 20, 100
 """Conditions are sent in a URL. Larger filters are evaluated only on the client."""
 _PLAIN_PATH = re.compile(r"\w[\w -]*(?:\.\w[\w -]*)*")
-"""Matches plain paths such as `address.city`. The server may reject others, such as `items[0]`, as foreign syntax."""
+"""Matches plain paths such as `address.city`. The server may reject other paths, such as `items[0]`."""
 
 
 def matches_filter(found: Any, wanted: Any) -> bool:

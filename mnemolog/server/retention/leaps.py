@@ -20,7 +20,10 @@ from mnemolog.settings.nightly import LastRunFile
 
 _log = logging.getLogger(__name__)
 LAST_SWEEP, FIRST_SEEN = "last-sweep", "clock-leap"
-"""Two files in the data folder: the time of the last nightly sweep, and the time when a clock leap was first seen."""
+"""The names of two files in the data folder.
+
+One stores the time of the last nightly sweep, and the other the time when a clock jump was first seen.
+"""
 ReadLogTime = Callable[[], Awaitable[int | None]]
 
 

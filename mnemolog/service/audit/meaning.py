@@ -21,7 +21,7 @@ from mnemolog.projections.views import keys
 from mnemolog.service.audit.feed_entry import FeedMeaning, FeedReceipt
 
 RELEASED = "person-released"
-"""The name that filters use for the release of a legal hold."""
+"""The value of the `what` filter that selects the release of a legal hold."""
 _PLURALS = {
     "memory": "memories",
     "message": "messages",
@@ -41,7 +41,8 @@ def find_meaning(entry: HistoryEntry, payload: Payload | None, *, is_deleted: bo
     item = name_item(entry.stream, entry.subject)
     match payload:
         case PersonHeld() | PersonErased(ends="hold"):
-            # Only report the hold in the tenant's own slot, because the facts in other slots are copies of it.
+            # A hold is copied to several slots. Report only the fact in the tenant's own slot, so that the hold appears
+            # once.
             if entry.slot != slot_of(tenant_of(entry.stream)):
                 return FeedMeaning(action="bookkeeping", item="hold")
             return FeedMeaning(action="held" if isinstance(payload, PersonHeld) else "released", item="hold")

@@ -40,7 +40,8 @@ async def wait_for_published(ports: Ports, ctx: Context, cutoff: str | None) -> 
     if stage == "inbox" and ports.inbox is not None:
         await _wait_for_routers(ports.inbox, ends)
 
-    # A cutoff from before a restore can lie beyond the end of the log, which the views would never reach.
+    # Cap the cutoff at the end of the log. A cutoff that was issued before a restore can lie beyond that end, and the
+    # views would never reach it.
     latest = await cutoffs.take(ports.command_ends)
     ends = list(map(min, latest, cycle(ends))) if stage == "views" else latest
     if not await cutoffs.catch_up(ctx, ends) and (waiting := await cutoffs.count_waiting(ends)):

@@ -31,7 +31,7 @@ from mnemolog.service.where import parse_where
 
 
 class _Session(NamedTuple):
-    """A session, the user who owns the memories extracted from it, and the sequence ids of the selected events."""
+    """A session's row, the user who owns the memories extracted from it, and its selected events' sequence ids."""
 
     row: SessionRow
     user: str
@@ -73,7 +73,7 @@ async def find_extracted(ports: Ports, ctx: Context, events: Iterable[EventRef])
 
     extracted = []
     for user, sessions in by_user.items():
-        # An extracted memory has the key `session/ID/NUMBER`.
+        # Find the extracted memories by their keys, which have the form `session/ID/NUMBER`.
         cited = {
             row["id"]: numbers
             async for row in iterate_rows(ports.queries.memories, ctx.tenant, Filter(invoker=user, retired=None))

@@ -79,7 +79,7 @@ class ErasureRecorder:
         return own_id(result.facts[0].stream), extent
 
     async def mark_tenant_erasure(self, ctx: Context, extent: Extent) -> None:
-        """Record a tenant's erasure as finished, for a request without an idempotency key.
+        """Record that a tenant was erased, for a request that has no idempotency key.
 
         `outcomes tail` uses this record to hide the ids of the tenant's earlier events.
         """

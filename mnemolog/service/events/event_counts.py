@@ -67,7 +67,7 @@ _GROUPS: dict[str, Callable[[FoundEvent], Scalar]] = {
 
 
 class EventCountQuery(EventFilters):
-    """The events to count, how to group them, and what to add up."""
+    """A request to count events: which events to include, how to group them, and which number to add up."""
 
     by: str | None = Field(
         default=None,
@@ -110,7 +110,7 @@ class EventCountQuery(EventFilters):
 
 
 def _check_path(path: str, expected: str) -> None:
-    """Raise ValueError unless a path leads into the body or the metadata, and is written as in `where`."""
+    """Raise ValueError unless a path starts with `body.` or `metadata.`, and would also be valid in `where`."""
     if not is_path(path):
         message = f"must be {expected} that begins with `body.` or `metadata.`, not {path[:64]!r}"
         raise ValueError(message)
@@ -138,7 +138,7 @@ class _Group:
 
 
 class _Report:
-    """The groups that one request has found so far."""
+    """Accumulates the count and sum of each group during one request."""
 
     def __init__(self, names: Sequence[str], summed: str | None) -> None:
         self._fields = [name for name in names if name in _GROUPS]

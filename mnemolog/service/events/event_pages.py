@@ -23,16 +23,22 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, exceeds_page
 
 _MAX_SCANNED = 2_000
-"""A scan stops after this many entries, even if few have matched.
+"""The maximum number of index entries that one request scans, even if few of them match.
 
-Rows that a prefilter rejects don't count here, although their bytes count towards the limit on work.
+Rows that a prefilter rejects don't count here, although their bytes still count towards the request's budget.
 """
 _COMPARISON_WEIGHT = 4
-"""How often a row's size counts for each comparison. Walking through many small values is slower than copying them."""
+"""The factor by which a row's size is multiplied for each comparison, when we estimate the cost of a scan.
+
+Walking through many small values is slower than copying them.
+"""
 _LOOK_AHEAD_COST = 1 << 20
 """Once a page is full, scan this much further for another match, to avoid returning a cursor to an empty page."""
 _TURN_COST = 1 << 16
-"""Other requests run after this much work. Small reads from a data folder never yield by themselves."""
+"""The amount of work after which a scan yields to other requests.
+
+Small reads from a data folder never yield by themselves.
+"""
 _Item = TypeVar("_Item")
 
 
@@ -91,7 +97,7 @@ async def read_counted_page(
     queries: StoreQueries, tenant: str, session: str, event_filter: EventFilter
 ) -> CountedPage[EventRow]:
     """Return a page for DataRobot's SDKs. Raises ServiceError if it is too large, as they cannot detect truncation."""
-    # Safe to read at once, since the route allows at most 100 rows.
+    # It is safe to read the whole page at once, because the route allows at most 100 rows.
     page = await queries.events(tenant, session, event_filter)
     if exceeds_page(len(page.items), sum(map(measure_row, page.items)), len(page.items)):
         advice = "ask for at most 60 at a time, and page through them with `limit` and `offset`"

@@ -45,7 +45,10 @@ class EncodedEvents(NamedTuple):
 
 
 class EventSelection(NamedTuple):
-    """A request's filters, restricted to what the caller may read. `session` is set if the filters name a session."""
+    """The events that a request selects, limited to those that the caller may read.
+
+    `session` is set if the filters name a session.
+    """
 
     ctx: Context
     filters: EventFilters

@@ -18,9 +18,15 @@ from mnemolog.domain.values.schema import Json, nonempty
 from mnemolog.service.learning.links import Match
 
 MOST_COPIES = 10
-"""The maximum number of copies of a fact. It is low enough for one correction to retire them all (`TWIN_LIMIT`)."""
+"""The maximum number of stored copies of a fact.
+
+It must be low enough for a single correction to retire all of them (see `TWIN_LIMIT`).
+"""
 _MOST_WORDINGS = 5
-"""The maximum number of wordings of a fact. When it is corrected, the model must see them all (`SHORTLIST`)."""
+"""The maximum number of different wordings to store for one fact.
+
+When the fact is corrected, all of them must fit into the list that the model compares (see `SHORTLIST`).
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +66,8 @@ def select_replaced(copies: Sequence[Repeated], metadata: Json) -> list[Repeated
 def mark_rewordings(copies: Sequence[Repeated]) -> Json:
     """Return the metadata that links a new memory to other wordings of its fact, so that contexts show only one.
 
-    `covers` has the hashes of the texts that the new memory repeats, and `within` those of texts that say more than it.
+    `covers` lists the hashes of the texts that the new memory repeats, and `within` lists the hashes of the texts that
+    are more detailed.
     """
     covers = {hash_text(copy.text) for copy in copies if copy.match.relation == "repeats"}
     within = {hash_text(copy.text) for copy in copies if copy.match.relation == "says less"}

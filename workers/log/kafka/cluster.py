@@ -19,7 +19,7 @@ from mnemolog.workers.log.kafka.internals.members import force_close
 from mnemolog.workers.log.kafka.internals.patches import patch_aiokafka
 
 ELECTION_SECONDS = 40.0
-"""A timeout that is long enough for Kafka to replace a broker."""
+"""A timeout that is long enough for Kafka to replace a failed broker."""
 _CLOSE_TIMEOUT_SECONDS = 5.0
 """The timeout for closing a client. Without it, closing would wait for an unreachable broker."""
 _FORCE_CLOSE_SECONDS = 0.25

@@ -184,8 +184,8 @@ class _Votes:
         own_view = self.views.get(self.leaders[tp])
         if own_view is None or any(view.leader_for_partition(tp) != self.leaders[tp] for view in self.views.values()):
             return False
-        # Only count the replicas that are listed as brokers, because a hosted service may name some that clients cannot
-        # reach. A replaced broker still lists its former peers.
+        # Only count the in-sync replicas that are also in the list of brokers, because a hosted service may report
+        # replicas that clients cannot reach. This is safe, as a replaced broker still lists its former peers.
         return self._list_supporters(tp).issuperset(
             list_brokers(own_view).keys() & describe_partition(own_view, tp).isr
         )

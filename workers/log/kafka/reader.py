@@ -116,7 +116,10 @@ class PartitionReader:
         return offset
 
     def reset(self) -> None:
-        """Stop fetching ahead, and make the next read ask the broker. No read may be in progress."""
+        """Discard the prefetched records and pause fetching, so that the next read asks the broker again.
+
+        Do not call this while a read is in progress.
+        """
         has_read = self._start >= 0
         if self._consumer is not None and has_read:
             self._consumer.pause(self._tp)

@@ -49,7 +49,8 @@ async def tail_topic(cluster: Cluster, topic: str, last: int | None) -> AsyncGen
 
 
 async def _read_newest(consumer: AIOKafkaConsumer, begins: _Offsets, ends: _Offsets, last: int) -> list[ConsumerRecord]:
-    reach = 2 * last  # every second offset may be a transaction's marker
+    # Allow for every second offset being a transaction marker.
+    reach = 2 * last
     while True:
         starts = {tp: max(begins[tp], end - reach) for tp, end in ends.items()}
         stored = [record async for records in _read_ranges(consumer, starts, ends) for record in records]

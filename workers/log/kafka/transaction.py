@@ -173,7 +173,7 @@ class Writer:
         self._producer = None
         await close_quietly(producer.abort_transaction)
         await close_quietly(producer.stop)
-        get_broker_error(producer)  # retrieve the error, or asyncio would log it later
+        get_broker_error(producer)  # Retrieve the error, or asyncio would log it later.
 
 
 def _is_fenced(error: BaseException | None) -> bool:

@@ -92,7 +92,7 @@ class LabelledPage(NamedTuple):
 def label_containers(
     text: str, code_lines: Collection[int] = (), *, is_mdx: bool = False, by_paragraph: bool = False
 ) -> LabelledPage:
-    """Replace a page's container tags with label lines.
+    """Replace container markup in a page, such as tabs or callouts, with lines that label the enclosed text.
 
     With `by_paragraph`, steps are unnumbered and a label may include a description.
     """
