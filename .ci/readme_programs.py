@@ -1,4 +1,4 @@
-"""Run the README's programs for a folder with the installed package, twice, in an empty folder."""  # noqa: INP001 -- a script
+"""Run the README's embedded-mode examples twice against the installed package, in an empty folder."""  # noqa: INP001 -- a script
 
 import re
 import subprocess

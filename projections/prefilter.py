@@ -140,9 +140,9 @@ def _join_options(options: Sequence[Sequence[_Clue]]) -> list[_Clue]:
 
 
 def _compile_all(clues: Iterable[_Clue]) -> Prefilter:
-    """Return a function that checks whether a row's JSON text contains all the clues.
+    """Return a function that checks whether a row's JSON text passes all of the prefilter's tests (`clues`).
 
-    Most rows lack the first clue, so it is checked outside `all()`, whose generator would double the cost.
+    Most rows fail the first test, so it is run outside `all()`, whose generator would double the cost.
     """
     first, *others = map(_compile, clues)
 

@@ -11,7 +11,7 @@ from mnemolog.domain.text.plurals import format_count
 
 
 def add_filters(parser: argparse.ArgumentParser) -> None:
-    """Add the options that select records by their origin."""
+    """Add the options that filter records by tenant, source and event id."""
     parser.add_argument("--tenant", help="only the records of this tenant")
     parser.add_argument("--source", help="only the records of this sender: an event's source, or a write's actor")
     parser.add_argument("--id", help="only the event with this id, which is the `key` of a Publisher")
@@ -49,7 +49,7 @@ class TraceFilter:
 
 
 def describe_trace(trace: Trace | None) -> str:
-    """Describe a record's origin on one line."""
+    """Describe where a record came from, such as its source and event id, on one line."""
     if trace is None:
         return "(the record is no longer available)"
 

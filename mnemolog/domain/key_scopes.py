@@ -16,7 +16,10 @@ from mnemolog.domain.values.schema import ID_LIMIT, Command
 
 
 def make_prefix(scope: str) -> str:
-    """Return the prefix for a scope's keys. It includes the name's length, so that "an" and "ann" cannot collide."""
+    """Return the prefix that scopes idempotency keys to a user or an item.
+
+    It includes the name's length, so that the keys of "an" and "ann" cannot collide.
+    """
     return f"{len(scope)}\n{scope}\n"
 
 

@@ -63,7 +63,7 @@ def localize_operand(operand: object, zone: tzinfo | None) -> object:
 
 
 def convert_time(moment: datetime, zone: tzinfo | None) -> datetime:
-    """Convert a datetime to `zone`. A naive datetime is local time, except at the limits of the calendar."""
+    """Convert a datetime to `zone`. A naive datetime is local time, except near the year 1 or 9999."""
     with suppress(OverflowError, ValueError, OSError):
         # A subclass may convert differently: a naive `pandas.Timestamp` raises TypeError.
         plain = datetime.combine(moment.date(), moment.timetz())

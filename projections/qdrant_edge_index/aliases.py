@@ -26,7 +26,7 @@ _RECORD_BYTES = _DIGEST_BYTES + _ALIAS_BYTES
 
 
 class Aliases:
-    """The aliases of one locked index folder. Only one thread may change them at a time."""
+    """Maps owners to random aliases in one locked index folder. Only one thread may change them at a time."""
 
     def __init__(self, folder: Path) -> None:
         """Load the aliases from the file, if it exists. An incomplete last record was never used, so it is ignored."""

@@ -32,7 +32,7 @@ class ErasureScan:
         self._erasures: list[PersonErasure] = []
 
     async def find(self, traces: Collection[Trace]) -> Sequence[PersonErasure]:
-        """Return all erasures that might apply to these traces, and possibly some others."""
+        """Return all erasures that might apply to these traced records. The result may include some that do not."""
         times: dict[int, list[int]] = defaultdict(list)
         for trace in traces:
             for partition in self._list_partitions(trace.sender.tenant):

@@ -150,7 +150,7 @@ class KafkaUsage:
                 await producer.send(self._topic, value, key=key, partition=partition)
                 for partition, key, value in records
             ]
-            # Only the wait for acknowledgements needs a limit here, because `send` has its own timeout.
+            # Only the wait for acknowledgements needs a timeout here, because `send` has its own.
             async with limit_wait(ELECTION_SECONDS, "acknowledgement"):
                 await asyncio.gather(*deliveries)
         except KafkaError as error:

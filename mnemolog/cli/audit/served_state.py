@@ -23,7 +23,7 @@ class Erased(Protocol):
 
 
 class State(Protocol):
-    """What existed at the moment of the replay."""
+    """The memories, messages and other items that existed at the replayed time."""
 
     @property
     def rows(self) -> Sequence[PastRow]:

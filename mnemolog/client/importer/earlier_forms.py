@@ -74,7 +74,10 @@ class EarlierForms:
         self._pages_by_origin = {page.origin: page for page in pages}
 
     def find(self, entry: Entry) -> dict[Page, list[str]]:
-        """Find the pages that contain a memory stored by paragraph, and map each to the keys of the matching units."""
+        """Find the pages that contain a memory which an old release stored as a single paragraph.
+
+        The result maps each page to the keys of the sections that now contain the memory's text.
+        """
         if entry.metadata.get(FORM) == BY_SECTION:
             return {}
 

@@ -29,7 +29,7 @@ class Restatements:
         self._origins = {page.origin for page in units}
         self._stored_keys = {entry.key for entry in stored}
 
-        # Index the units by two versions of their text: in full, and without the file name.
+        # Index the parts of each page by two versions of their text: with and without the file name.
         self._by_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_unnamed_text: defaultdict[str, list[str]] = defaultdict(list)
         for key, unit in (pair for page_units in units.values() for pair in page_units.items()):

@@ -101,7 +101,7 @@ class PersonErasure(NamedTuple):
 
 
 def trace_event(record: CommandRecord) -> Trace:
-    """Return whatever an inbox record says about its origin, even if the event is invalid."""
+    """Return the source, tenant, type and id that an inbox record claims, even if the event is invalid."""
     event = recover_event(record)
     return _make_trace(record, record.time, [event.get(name) for name in Sender._fields], event.get("data"))
 

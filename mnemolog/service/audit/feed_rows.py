@@ -31,7 +31,9 @@ NOBODY = Owner()
 
 
 class FactRows:
-    """The current view rows for a batch of facts. `count` is the number of leading facts whose rows were read.
+    """The current view rows for a batch of facts.
+
+    If not all rows fitted, they were only read for the first `count` facts.
 
     An event's row is only decoded on access.
     """
@@ -60,7 +62,8 @@ class FactRows:
             if not stored.keys() >= set(row_keys[0]):
                 return await cls.read(store, partition, tenant, row_keys, sys.maxsize)
 
-        # Decode each fact's first row up front. For an event, that is its session's row, which many events share.
+        # Decode each fact's first row now, and only once. For an event, the first row is its session's, which many
+        # events share.
         first_keys = {own[0] for own in row_keys if own}
         decoded: dict[str, Row | None] = {key: store.decode(row, key) for key in first_keys if (row := stored[key])}
         space_keys = sorted({keys.space(tenant, row["space"]) for row in decoded.values() if row and "space" in row})
@@ -82,7 +85,8 @@ def list_row_keys(tenant: str, headers: Mapping[str, str]) -> Sequence[str]:
     """Return the row keys needed to decide whether a fact's content is visible, given its record's headers."""
     stream = headers["stream"]
     kind = kind_of(stream)
-    entry = headers["ce_subject"].partition("/")[2]  # "7" for "event/7", the id for "message/<id>", otherwise ""
+    # This is "7" for the subject "event/7", the id for "message/<id>", and "" for any other subject.
+    entry = headers["ce_subject"].partition("/")[2]
 
     if headers["ce_type"].endswith("-deleted.v1"):
         return (keys.hidden_key(tenant, "event" if entry else kind, own_id(stream), entry),)
@@ -98,7 +102,7 @@ def list_row_keys(tenant: str, headers: Mapping[str, str]) -> Sequence[str]:
 
 
 def find_owner(fact: Fact, own_rows: Sequence[Row | None], rows: FactRows, erased_below: ErasedBelow) -> Owner | None:
-    """Return a fact's owner, `NOBODY` if it has none, or None if its content must not be shown."""
+    """Return the owner of a fact's data, `NOBODY` if it has no owner, or None if the content must be hidden."""
     if isinstance(fact.payload, Erased):
         return NOBODY
     for row in own_rows:

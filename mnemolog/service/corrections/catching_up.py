@@ -33,7 +33,7 @@ _INBOX_UNREACHABLE = (
 
 
 async def wait_for_published(ports: Ports, ctx: Context, cutoff: str | None) -> None:
-    """Wait briefly for the inbox and the views. Raises a retryable ServiceError if they are still behind."""
+    """Wait briefly for the inbox and the views to catch up. Raises a retryable ServiceError if they have not."""
     stage, *numbers = (cutoff or "inbox").split("-")
     ends = [int(number) for number in numbers]
     cutoffs = ports.people.cutoffs

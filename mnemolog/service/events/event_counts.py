@@ -33,7 +33,7 @@ from mnemolog.service.recall_times import Timezone
 from mnemolog.service.timezone_argument import apply_timezone
 
 _QUARTER_HOUR = 900 * SECOND
-"""Times are grouped by this unit, because midnight falls on a quarter hour in every time zone."""
+"""Events are first counted by quarter hour, because midnight falls on a quarter hour in every time zone."""
 _MOST_NAMES = 16
 _SUMMED_TWICE = (
     "an event has several values for `by` and several numbers, so they would be added to each of its groups; select one"

@@ -36,7 +36,10 @@ _RETRY_SECONDS = 0.1
 _PATIENCE_SECONDS = 0.25
 """How long to wait for one replica before asking the next one too."""
 _IN_SYNC_PATIENCE_SECONDS = 2.0
-"""How long to wait for a follower that may have become the leader, even if a majority has already agreed."""
+"""How long to wait for a follower's answer, even if a majority has already confirmed the leader.
+
+That follower may have become the leader itself.
+"""
 _ASSUMED_MIN_IN_SYNC = 2
 """The value that we assume for `min.insync.replicas` if the client is not allowed to read it."""
 
