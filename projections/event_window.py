@@ -13,7 +13,7 @@ from mnemolog.projections.views import keys
 
 
 class Window(NamedTuple):
-    """An inclusive range of sequence ids. An end is None if the session has no events beyond it."""
+    """An inclusive range of sequence ids. `first` or `last` is None if the session has no events beyond that end."""
 
     first: int | None
     last: int | None
@@ -29,7 +29,7 @@ class SessionEvents:
         self._session = session
 
     async def count(self) -> tuple[int, int]:
-        """Return the number of listed events, and the number of withdrawn ones."""
+        """Return the numbers of visible and withdrawn events in the session."""
         listed, withdrawn = keys.stored_events(self._tenant, self._session)
         return await self._store.count(self._partition, listed), await self._store.count(self._partition, withdrawn)
 
@@ -41,11 +41,11 @@ class SessionEvents:
         return Window(first, last)
 
     async def find_last(self) -> int:
-        """Return the sequence id of the last event, or -1."""
+        """Return the sequence id of the session's last event, or -1 if it has none."""
         return max(await self._list(NO_END, 1, backwards=True), default=-1)
 
     async def find_last_at(self, time: int) -> int:
-        """Return the sequence id up to which events had been stored at a time (µs), or -1. This is a binary search."""
+        """Use binary search to find the last sequence id that had been stored by a time (µs). Return -1 if none had."""
         low, high = 0, await self.find_last() + 1
         while low < high:
             middle = (low + high) // 2
@@ -60,7 +60,7 @@ class SessionEvents:
         return row.get("stored") if row else None
 
     async def _list(self, start: int, limit: int, *, backwards: bool) -> list[int]:
-        """Return the sequence ids from `start` upwards, or those below `start` downwards."""
+        """Return up to `limit` sequence ids, going up from `start`, or down from just below `start` if `backwards`."""
         indexes = *keys.stored_events(self._tenant, self._session), keys.deleted_events(self._tenant, self._session)
         sequences = {
             sequence

@@ -1,4 +1,7 @@
-"""Describe a session, and choose a window on its events. The change feed then supplies those events' changes."""
+"""Describe a session, and select a range of its events to display, which we call a *window*.
+
+The changes to those events are then read from the change feed.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
 
 class WindowQuery(RequestModel):
-    """A session, and the event around which to place a window. By default, that is the last event."""
+    """Selects a session, and the event that the displayed range is centred on. The default is the last event."""
 
     id: str
     event: int | None = Field(default=None, ge=0, lt=NO_END, description="the sequence id to place the window around")
@@ -22,7 +25,10 @@ class WindowQuery(RequestModel):
 
 
 class SessionWindow(ResultModel):
-    """A session as it is now, and a window on its events. `name` is null if the session was created through an SDK."""
+    """A session's current state, and the range of its events to display.
+
+    `name` is null if the session was created through an SDK.
+    """
 
     user: str
     name: str | None
@@ -37,7 +43,7 @@ class SessionWindow(ResultModel):
 
 
 async def find_window(queries: StoreQueries, tenant: str, query: WindowQuery) -> SessionWindow | None:
-    """Return a window on a session, or None if the session or its space is deleted, or has never existed."""
+    """Return a session's details and a range of its events, or None if it is unknown or it or its space is deleted."""
     session = await queries.find_session(tenant, query.id)
     space = session and await queries.space(tenant, None, session["space"])
     if not session or not space:
