@@ -60,10 +60,16 @@ def erase_call(story, thing):
     assert "a tool" in str(READERS[thing.chat].read(story))
 
 
+def _list_current_ids(story, thing):
+    return {entry.id for entry in story.memory.list(**story.name_owner(thing))}
+
+
 def _erase(story, thing, **selection):
     plan = story.memory.plan_erasure(**story.name_owner(thing), **selection)
     need(plan.items)
+    current_ids = _list_current_ids(story, thing)
     story.send_twice(plan.apply)
+    assert _list_current_ids(story, thing) - current_ids == {memory.id for memory in plan.restored}
 
     story.expect.may_hide_tools([thing])  # Erasing a question also erases its tool call.
     for related in story.list_related(thing):

@@ -10,7 +10,7 @@ import { isTransient } from "./api.js";
 import { renderClose, showCard } from "./dialog.js";
 import { fill, h, keepPlace, userText } from "./dom.js";
 import { onErasure } from "./feed.js";
-import { renderError } from "./forms.js";
+import { clearSearch, renderError } from "./forms.js";
 import { createRestarter, wait } from "./scope.js";
 
 const ARMING_PAUSE = 600;
@@ -21,8 +21,11 @@ const CHANGED = "The data has changed since the preview, so nothing was applied.
 const STOPPED = "The data has changed since the preview, so the server has stopped. This is the new plan.";
 const KEEPS_CHANGING = " The data keeps changing, so your next confirmation goes ahead even if it changes again.";
 
+/** Leave out the code that a warning suggests to programmers: an option in parentheses, or a call at the end. */
+const dropCode = (warning) => warning.replace(/ \(`\w+=`\)/, "").replace(/ with (?:memory\.session\(|PATCH \/).*$/s, " from a program");
+
 export const renderWarnings = (warnings = []) =>
-  warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(warning)));
+  warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(dropCode(warning))));
 
 /**
  * Show an action's plan in a dialog, and apply it once it is confirmed. An action has:
@@ -114,6 +117,8 @@ export function confirmPlan(dialog, action, firstPlan = null) {
           await show(current, signal, notice);
           return;
         }
+        // The search may quote what is erased, and the page would record it again when it reloads.
+        if (isFinal) clearSearch();
         isSent = true;
         await action.apply(plan);
         return;

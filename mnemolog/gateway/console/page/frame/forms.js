@@ -1,12 +1,22 @@
 /* Parts of dialogs and forms. A request that fails leaves the input as it is, with the reason beside it. */
 
+import { parseJson } from "./api.js";
 import { renderClose } from "./dialog.js";
 import { $, fill, h, keepPlace, showToast, userText } from "./dom.js";
-import { route, saveRoute } from "./frame.js";
+import { dropQuery, route, saveRoute } from "./frame.js";
 import { createRestarter, unlessAborted } from "./scope.js";
 
 export const renderError = (error) => h("p.note.bad", { role: "alert" }, userText(error.message));
 export const renderField = (label, control) => h("label.field", h("span", label), control);
+
+export const createConditionField = (placeholder) => h("input", { type: "text", autocomplete: "off", spellcheck: "false", placeholder });
+
+/** Return the condition in a field, or undefined if the field is empty. */
+export function readCondition(field) {
+  const condition = field.value.trim() ? parseJson(field.value) : undefined;
+  if (condition === null) throw new Error(`The condition must be JSON, such as ${field.placeholder}.`);
+  return condition;
+}
 
 /** Create a dialog's form. Its `button` is disabled while `submit` runs. */
 export function createForm(content, button, submit) {
@@ -65,6 +75,15 @@ export function createSearch(label, onSearch) {
     onSearch();
   }
   return h("form.tools", { role: "search", onsubmit }, field, h("button", "Search"));
+}
+
+/** Remove the search from the address and from its field, and show the screen without it. */
+export function clearSearch() {
+  dropQuery();
+  const field = $("search");
+  if (!field?.value) return;
+  field.value = "";
+  field.dispatchEvent(new Event("input"));
 }
 
 /** Create a button that loads another page and then redraws the list. After an error, the button can be used again. */

@@ -29,6 +29,7 @@ export function explainAuditor(feature) {
 }
 
 let lastHash;
+const droppedQueries = new Set();
 export function readRoute() {
   lastHash = location.hash;
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?"),
@@ -49,6 +50,14 @@ export function readRoute() {
     min: min >= 0 && min <= 1 ? min : 0,
     id: params.get("id"),
   });
+  if (droppedQueries.has(route.q)) dropQuery();
+}
+
+/** Remove the search from the address. The browser's history may still have it, so it is dropped on a return too. */
+export function dropQuery() {
+  if (route.q) droppedQueries.add(route.q);
+  route.q = "";
+  saveRoute();
 }
 
 export function makeLink(path, more = {}) {

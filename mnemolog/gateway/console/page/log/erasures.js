@@ -5,7 +5,7 @@ import { $, downloadJson, fill, h, renderProperties, renderSection, showToast, u
 import { describeCounts, formatActor, formatMoment, formatTime, plural } from "../frame/format.js";
 import { createMoreButton, createSearch, renderError } from "../frame/forms.js";
 import { explainAuditor, hasRight, route, showPane } from "../frame/frame.js";
-import { createRestarter, wait } from "../frame/scope.js";
+import { createRestarter, getScreenSignal, wait } from "../frame/scope.js";
 
 const PAUSE = 1000,
   KINDS = {
@@ -15,6 +15,16 @@ const PAUSE = 1000,
     memory: ["memory", "memories"],
     owner: ["agent's memory of a user", "agents' memories of users"],
   };
+/** Checking an erasure inspects the stores, so the list checks only its newest ones. */
+const CHECKED_AT_ONCE = 10;
+/** The sign of an erasure in the list, and what it means. The server lists a closed erasure as "erased", unchecked. */
+const STATES = {
+  hiding: [".warn", "…", "Not finished: being hidden"],
+  taking: [".warn", "…", "Not finished: being removed"],
+  overwriting: [".warn", "…", "Not finished: data may remain in the files"],
+  erased: [".unknown", "?", "No longer readable. Details checks the files."],
+  gone: ["", "✓", "Finished"],
+};
 const ID = /^[0-9a-f-]{36}$/i;
 const DELAYS = { hold: "Waiting for a legal hold to be released.", lag: "Waiting for earlier writes to be processed." };
 
@@ -34,7 +44,23 @@ export async function showErasures() {
   const list = h("div.goes");
   const restartDetails = createRestarter();
   const restartSearch = createRestarter();
-  const renderList = (erasures) => h("ul.checks", erasures.map((one) => renderErasure(one, (id) => showErasure(id, restartDetails()))));
+  const checkedStates = new Map();
+  const showDetails = (id) => showErasure(id, restartDetails(), markState);
+  const renderList = (erasures) =>
+    h("ul.checks", erasures.map((one) => renderErasure(one, checkedStates.get(one.id) ?? one.state, showDetails)));
+
+  /** Update an erasure's row in place, so that a click on its button is not lost. */
+  function markState({ id, state }) {
+    checkedStates.set(id, state);
+    const { sign, text } = describeState(state);
+    const row = list.querySelector(`[data-id="${id}"]`);
+    row?.querySelector(".sign").replaceWith(sign);
+    row?.querySelector(".state").replaceChildren(text);
+  }
+  async function checkNewest(signal) {
+    for (const { id } of found.items.filter(({ state }) => state === "erased").slice(0, CHECKED_AT_ONCE))
+      await request(`audit/erasures/${id}`, { signal }).then(markState, () => {}); // A row that fails stays unchecked.
+  }
 
   async function loadOlder() {
     const { items, next } = await request("audit/erasures", { query: { before: found.next } });
@@ -91,6 +117,7 @@ export async function showErasures() {
     ),
   );
   search();
+  checkNewest(getScreenSignal());
 }
 
 function renderWaiting({ kind, count, since, ends }) {
@@ -114,20 +141,25 @@ function renderRetention({ messageDays, memoryDays, eventDays = {} }, sweep) {
   ]);
 }
 
-function renderErasure(one, showDetails) {
+function describeState(state) {
+  const [style, sign, text] = STATES[state] ?? STATES.erased;
+  return { sign: h(`span.sign.tiny${style}`, { "aria-hidden": "true" }, sign), text };
+}
+
+function renderErasure(one, state, showDetails) {
+  const { sign, text } = describeState(state);
   const what = one.kind === "person" ? "A user" : "One agent’s data of a user",
     size = one.things === null ? "" : `${plural(one.things, "record")}, `;
   return h(
     "li",
-    h(
-      `span.sign.tiny${one.state === "hiding" ? ".warn" : ""}`,
-      { "aria-hidden": "true" },
-      one.state === "hiding" ? "…" : "✓",
-    ),
+    { "data-id": one.id },
+    sign,
     h("b", what),
     h(
       "span.quiet",
       `${size}${one.time ? formatMoment(one.time) : ""}${one.actor ? `, by ${formatActor(one.actor)}` : ""}`,
+      h("br"),
+      h("span.state", text),
       h("br"),
       h("span.mono", one.id),
     ),
@@ -230,12 +262,13 @@ export function offerReceipt({ id, ...query }) {
   return h("div.goes", h("p.quiet.small", "The receipt is signed, and has no name in it."), h("div", make), area);
 }
 
-function showErasure(id, signal) {
+function showErasure(id, signal, onProgress) {
   const area = h("div.goes", { role: "status" });
   const closed = new AbortController();
   showPane([renderProperties([["Erasure", h("span.mono", id)]]), area], "Erasure");
   function draw(now) {
     if (!area.isConnected) closed.abort();
+    onProgress(now);
     fill(area, renderProgress(now), now.state === "gone" && [h("p", "Nothing is left."), offerReceipt({ id })]);
   }
   pollErasure(id, draw, AbortSignal.any([signal, closed.signal])).catch((error) => fill(area, renderError(error)));

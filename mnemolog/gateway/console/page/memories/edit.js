@@ -60,16 +60,18 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
 export function correctMemory(memory) {
   const path = `memories/${memory.id}`;
   const field = createTextArea(memory.text);
+  const shownText = field.value; // a field turns CRLF into LF
   let expected = memory.version;
   async function save() {
+    const text = field.value === shownText ? memory.text : readText(field);
     try {
-      return await request(path, { method: "PATCH", body: { text: readText(field), expected }, signal: null });
+      return await request(path, { method: "PATCH", body: { text, expected }, signal: null });
     } catch (error) {
       if (![404, 409].includes(error.status)) throw error;
       const { memory: current } = await request(`${path}/origin`, { signal: dialog.signal });
       if (current.retired) throw new Error("This memory has been retired meanwhile. Restore it before you correct it.");
       if (current.version === expected) throw error;
-      if (current.text === field.value) return current; // the response to an earlier attempt was lost
+      if (current.text === text) return current; // the response to an earlier attempt was lost
       expected = current.version;
       throw new Error(
         `Somebody has just changed this memory to “${shorten(current.text)}”. Save again to replace that.`,
@@ -84,7 +86,8 @@ export function correctMemory(memory) {
   const dialog = openDialog(
     "Correct a memory",
     createForm(content, h("button.main", "Save"), async () => {
-      showSaved(await save(), "Memory corrected", dialog);
+      if (field.value === shownText && expected === memory.version) showSaved(memory, "The text is unchanged", dialog);
+      else showSaved(await save(), "Memory corrected", dialog);
     }),
   );
 }

@@ -1,134 +1,54 @@
 /* Erase a memory, a message, an event, a conversation, or all that contains a text. Each shows first what goes. */
 
-import { ignoreMissing, parseJson, request } from "../frame/api.js";
+import { ignoreMissing, request } from "../frame/api.js";
 import { confirmPlan, renderWarnings } from "../frame/confirm.js";
 import { openDialog, showResult } from "../frame/dialog.js";
-import { h, renderSection, userText } from "../frame/dom.js";
+import { h, userText } from "../frame/dom.js";
 import { describeCounts, shorten } from "../frame/format.js";
-import { createForm, renderField } from "../frame/forms.js";
+import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
 import { closePane, hasRight } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
-import { renderChoice } from "./echoes.js";
+import { renderHoldReasons } from "../people/holds.js";
+import { Choices, countItems, listAll, listUnlisted, renderGroup, renderItems, requestPlan } from "./choices.js";
 
-const KINDS = { memory: "Memories", message: "Messages", event: "Events" };
-const REASONS = {
-  source: "its source",
-  learned: "learned beside a message that goes",
-  replaced: "an earlier statement",
-  title: "in the title",
-  name: "in a name or key",
-  metadata: "in the metadata",
-  related: "may say the same",
-  "earlier-version": "in an earlier version",
-};
-const SHOWN_ITEMS = 200;
-const SHOWN_CHARACTERS = 240;
-const LEAD = 80;
-
-const requestPlan = (body, signal) => request("forget/preview", { method: "POST", body, signal });
-const renderHold = (held) => held && h("p.note.then", "A legal hold keeps this data, so it cannot be erased.");
-const listAll = ({ items, possible }) => [...items, ...possible];
-
-function countItems(items) {
-  const count = (kind) => items.filter((item) => item.kind === kind).length;
-  return { memories: count("memory"), messages: count("message"), events: count("event") };
-}
-
-/** Return the beginning of a text, or the passage around the first `match`, which is marked. */
-function renderPassage(text, match) {
-  const found = match && new RegExp(match.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&"), "iu").exec(text);
-  if (!found) return userText(shorten(text, match ? Infinity : SHOWN_CHARACTERS));
-  const before = [...text.slice(0, found.index)];
-  const lead = before.length > LEAD ? `…${before.slice(-LEAD).join("")}` : before.join("");
-  const rest = shorten(text.slice(found.index + found[0].length), SHOWN_CHARACTERS - LEAD);
-  return h("bdi", { dir: "auto" }, lead, h("mark", found[0]), rest);
-}
-
-const describeItem = ({ text, reason, conversation, kind }, match = null) => [
-  renderPassage(text, match),
-  " ",
-  kind !== "memory" && conversation && h("span.chip", userText(conversation)),
-  " ",
-  REASONS[reason] && h("span.chip.then", REASONS[reason]),
+/** Return the end of every preview: the memories that come back, and any hold that prevents the erasure. */
+const renderConsequences = ({ restored, held, holdReasons }) => [
+  renderRestored("Older memories that become current again", restored),
+  held && h("div.note.then", h("p", "A legal hold keeps this data, so it cannot be erased."), renderHoldReasons(holdReasons)),
 ];
+const renderUnlisted = (plan) => renderGroup("Other memories that go with your choice", listUnlisted(plan));
 
-function renderItems(items) {
-  const renderItem = (item) => h("li.hit", describeItem(item));
-  return Object.entries(KINDS).map(([kind, title]) => {
-    const group = items.filter((item) => item.kind === kind);
-    const more = group.length - SHOWN_ITEMS;
-    return renderSection(`${title}: ${group.length}`, [
-      ...group.slice(0, SHOWN_ITEMS).map(renderItem),
-      more > 0 && h("li.hit.quiet", `and ${more.toLocaleString("en")} more`),
-    ]);
-  });
+function renderRestored(title, memories = []) {
+  const advice = "What replaced them is erased too. If they are outdated, retire them afterwards.";
+  const items = memories.map((memory) => ({ ...memory, kind: "memory" }));
+  return items.length > 0 && h("div.note", renderGroup(title, items), h("p.quiet.small", advice));
 }
 
-function showErased(dialog, counts, ...more) {
+function showErased(dialog, title, { restored, ...counts }, ...more) {
   if (dialog.open) closePane();
   const erased = describeCounts(counts);
   const summary = erased ? `${erased} can no longer be read or found.` : "All of it had already been erased.";
-  showResult(dialog, "Erased", summary, more);
-}
-
-/** The user's choices among a plan's items. They outlast a new plan. `isDefault` says which items start ticked. */
-class Choices {
-  #ticks = new Map();
-  #boxes = new Map();
-
-  constructor(isDefault, match = null) {
-    this.isDefault = isDefault;
-    this.match = match;
-  }
-
-  /** Return the items that go. An item that only goes with others follows them, and is no choice. */
-  list(plan) {
-    const all = listAll(plan);
-    const certain = new Set(plan.items);
-    const isTicked = (item) => this.#ticks.get(item.id) ?? this.isDefault(item, certain.has(item));
-    const ids = new Set(all.filter((item) => item.isSubject || (!item.goes_with.length && isTicked(item))).map(({ id }) => id));
-    for (let size = -1; size < ids.size; ) {
-      size = ids.size;
-      for (const { id, goes_with } of all) if (goes_with.some((other) => ids.has(other))) ids.add(id);
-    }
-    return all.filter(({ id }) => ids.has(id));
-  }
-
-  /** Return the functions that render and set a plan's boxes. `update` is called after each choice. */
-  bind(plan, update) {
-    let chosen = new Set(this.list(plan));
-    const tick = (items, isTicked) => {
-      for (const { id } of items) this.#ticks.set(id, isTicked);
-      chosen = new Set(this.list(plan));
-      for (const [item, box] of this.#boxes) box.checked = chosen.has(item);
-      update();
-    };
-    const renderBox = (item) => {
-      const line = renderChoice(item, describeItem(item, this.match), chosen.has(item), (isTicked) => tick([item], isTicked));
-      this.#boxes.set(item, Object.assign(line.querySelector("input"), { disabled: item.goes_with.length > 0 }));
-      return line;
-    };
-    const renderBoxes = (title, group) => renderSection(`${title}: ${group.length}`, group.map(renderBox));
-    const renderByKind = (group, titles = KINDS) =>
-      Object.entries(titles).map(([kind, title]) => renderBoxes(title, group.filter((item) => item.kind === kind)));
-    this.#boxes.clear();
-    return { renderBoxes, renderByKind, tick };
-  }
+  showResult(dialog, title, summary, renderRestored("Older memories that are current again", restored), more);
 }
 
 /** Return the parts of an action that erases the chosen items. The server refuses if anything else would go with them. */
 function eraseChosen(dialog, choices, renderMore = () => null) {
-  function report(plan, counts) {
-    if (!choices.list(plan).length) {
-      showResult(dialog, "Erased", "This user’s recorded searches have been erased.");
-      return;
-    }
+  function report(plan, result) {
     const chosen = new Set(choices.list(plan));
-    const kept = describeCounts(countItems(plan.items.filter((item) => !chosen.has(item))));
-    showErased(dialog, counts, kept && h("p.quiet", `You have kept ${kept}.`), renderWarnings(plan.warnings), renderMore());
+    const kept = plan.items.filter((item) => !chosen.has(item));
+    const doubtful = plan.possible.filter((item) => !chosen.has(item) && !item.goes_with.length);
+    const title = choices.match && kept.length + doubtful.length > 0 ? "Erased in part" : "Erased";
+    const leftovers = [
+      kept.length > 0 && h("p", `You have kept ${describeCounts(countItems(kept))}.`),
+      renderItems(kept),
+      renderGroup("Doubtful matches that were not erased", doubtful),
+    ];
+    if (chosen.size) showErased(dialog, title, result, leftovers, renderWarnings(plan.warnings), renderMore());
+    else showResult(dialog, title, "This user’s recorded searches have been erased.", leftovers);
   }
   return {
     isFinal: true,
+    load: (signal) => choices.load(signal),
     isReady: (plan) => !plan.held && (choices.list(plan).length > 0 || Boolean(plan.searches)),
     async apply(plan) {
       const ids = new Set(choices.list(plan).map(({ id }) => id));
@@ -139,7 +59,7 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
     recover(plan, current) {
       const left = new Set(current ? listAll(current).map(({ id }) => id) : []);
       const isDone = !current?.searches && !choices.list(plan).some(({ id }) => left.has(id));
-      if (isDone) report(plan, countItems(choices.list(plan)));
+      if (isDone) report(plan, { ...countItems(choices.list(plan)), restored: plan.restored });
       return isDone;
     },
   };
@@ -148,16 +68,16 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
 /** Ask about one memory, message or event. It takes along what goes with it; the rest of its plan is a choice. */
 function eraseOne({ id, user }, noun, choice, receipt = { id }) {
   const dialog = openDialog(`Erase this ${noun}`);
-  const choices = new Choices(() => false);
+  const choices = new Choices(fetchPlan, () => false);
   const withCopies = h("input", { type: "checkbox" });
   const goesAnyway = (item) => item.goes_with.includes(id);
 
-  async function load(signal) {
+  async function fetchPlan(signal) {
     const plan = await requestPlan({ user, about: id }, signal);
     return { ...plan, items: plan.items.map((item) => (item.id === id ? { ...item, isSubject: true } : item)) };
   }
-  function render(plan, { update }) {
-    const { renderBoxes, renderByKind, tick } = choices.bind(plan, update);
+  function render(plan, controls) {
+    const { renderBoxes, renderByKind, tick } = choices.bind(plan, controls);
     const others = plan.items.filter((item) => !item.isSubject);
     const optional = others.filter((item) => !goesAnyway(item));
     // The boxes show what goes, so the one for all copies ticks the others, or clears them.
@@ -178,11 +98,12 @@ function eraseOne({ id, user }, noun, choice, receipt = { id }) {
         memory: "Memories that go with such an answer",
         event: "Events that may quote it, and stay unless ticked",
       }),
-      renderHold(plan.held),
+      renderUnlisted(plan),
+      renderConsequences(plan),
     ];
   }
   const erasure = eraseChosen(dialog, choices, () => hasRight("auditor") && offerReceipt(receipt));
-  confirmPlan(dialog, { ...erasure, title: `Erase this ${noun}?`, load, render, label: () => "Erase it" });
+  confirmPlan(dialog, { ...erasure, title: `Erase this ${noun}?`, render, label: () => "Erase it" });
 }
 
 export function eraseMemory({ memory }) {
@@ -199,11 +120,12 @@ export function eraseEvent(user, session, event) {
 
 export function eraseConversation({ user, agent }, { name, title }) {
   const dialog = openDialog("Erase a conversation");
+  const report = ({ items, restored }) => showErased(dialog, "Erased", { ...countItems(items), restored });
   confirmPlan(dialog, {
     title: "Erase this conversation?",
     isFinal: true,
     load: (signal) => requestPlan({ user, agent, conversation: name }, signal),
-    render: ({ items, held }) => [
+    render: ({ items, ...plan }) => [
       h(
         "p",
         userText(title || name),
@@ -211,17 +133,17 @@ export function eraseConversation({ user, agent }, { name, title }) {
         countItems(items).memories ? "What was learned from them goes, too." : "No memory goes with them.",
       ),
       renderItems(items.filter(({ kind }) => kind === "memory")),
-      renderHold(held),
+      renderConsequences(plan),
     ],
     label: () => "Erase it",
     isReady: ({ held }) => !held,
     async apply(plan) {
       const path = `conversations/${encodeURIComponent(name)}`;
       await request(path, { method: "DELETE", query: { user, agent }, signal: null }).catch(ignoreMissing);
-      showErased(dialog, countItems(plan.items));
+      report(plan);
     },
     recover(plan, current) {
-      if (!current) showErased(dialog, countItems(plan.items));
+      if (!current) report(plan);
       return !current;
     },
   });
@@ -230,7 +152,7 @@ export function eraseConversation({ user, agent }, { name, title }) {
 /** Ask for a text or a condition. The text stays out of the address, and out of what the browser suggests later. */
 export function forgetMatches({ user, agent }) {
   const text = h("input", { type: "text", dir: "auto", autocomplete: "off", spellcheck: "false" });
-  const where = h("input", { type: "text", autocomplete: "off", spellcheck: "false", placeholder: '{"topic": "billing"}' });
+  const where = createConditionField('{"topic": "billing"}');
   const scope = h("select", h("option", "All agents"), h("option", agent));
   const content = [
     h("h2", "Forget one thing about ", userText(user)),
@@ -241,30 +163,30 @@ export function forgetMatches({ user, agent }) {
   const dialog = openDialog(
     "Forget one thing",
     createForm(content, h("button.main", "Preview"), async () => {
-      const condition = where.value.trim() ? parseJson(where.value) : undefined;
-      if (condition === null) throw new Error(`The condition must be JSON, such as ${where.placeholder}.`);
-      if (!text.value && !condition) throw new Error("Give a text, a condition or both.");
+      const condition = readCondition(where);
+      // A space that was pasted along would turn the exact copies into doubtful matches.
+      const containing = text.value.trim() || undefined;
+      if (!containing && !condition) throw new Error("Give a text, a condition or both.");
       const among = { user, agent: scope.selectedIndex ? agent : undefined };
-      const selection = { ...among, containing: text.value || undefined, where: condition };
-      confirmMatches(dialog, selection, await requestPlan(selection, dialog.signal));
+      await confirmMatches(dialog, { ...among, containing, where: condition });
     }),
   );
 }
 
-function confirmMatches(dialog, selection, firstPlan) {
-  const choices = new Choices((_, isCertain) => isCertain, selection.containing);
-  function render(plan, { update }) {
-    const { renderBoxes, renderByKind } = choices.bind(plan, update);
+async function confirmMatches(dialog, selection) {
+  const choices = new Choices((signal) => requestPlan(selection, signal), (_, isCertain) => isCertain, selection.containing);
+  function render(plan, controls) {
+    const { renderBoxes, renderByKind } = choices.bind(plan, controls);
     const nothing = plan.warnings.length ? "No memory, message or event matches." : "There is nothing to erase.";
     return [
       h("p", listAll(plan).length ? "Nothing has changed yet. What you untick stays." : nothing),
       renderByKind(plan.items),
       countItems(plan.items).messages > 0 && h("p.quiet.small", "A conversation goes with its last message."),
       renderBoxes("Other spellings and doubtful matches, which stay unless ticked", plan.possible),
-      renderHold(plan.held),
+      renderUnlisted(plan),
+      renderConsequences(plan),
     ];
   }
-  const load = (signal) => requestPlan(selection, signal);
   const label = (plan) => `Erase ${describeCounts(countItems(choices.list(plan))) || (plan.searches ? "the searches" : "")}`.trim();
-  confirmPlan(dialog, { ...eraseChosen(dialog, choices), title: "Preview", load, render, label }, firstPlan);
+  confirmPlan(dialog, { ...eraseChosen(dialog, choices), title: "Preview", render, label }, await choices.load(dialog.signal));
 }

@@ -1,13 +1,13 @@
-/* Undo a version, or what an author or a conversation has done: choose, preview, apply, and perhaps reverse. */
+/* Undo a version, or what an author or a conversation has done, or events of one type: choose, preview, apply, and perhaps reverse. */
 
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { confirmPlan, renderWarnings } from "../frame/confirm.js";
 import { openDialog, showResult } from "../frame/dialog.js";
 import { renderDiff } from "../frame/diff.js";
-import { h, renderSection, showToast, userText } from "../frame/dom.js";
+import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatLocal, formatMoment, plural, shorten } from "../frame/format.js";
-import { createForm, renderField } from "../frame/forms.js";
+import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
 import { hasRight } from "../frame/frame.js";
 import { renderChoice, renderUser } from "./echoes.js";
 import { RETIRED, SHARED } from "./labels.js";
@@ -36,7 +36,7 @@ const requestPlan = (body, signal) => request("undo/preview", { method: "POST", 
 /** Return the button that undoes one version of a memory, or reverses the undo that has made this version. */
 export function renderUndoVersion({ user }, memory, { version, changes }) {
   const undo = changes.find(({ field }) => field === "undo")?.after;
-  const selection = undo ? { of: undo, user } : { memory, version, user };
+  const selection = undo ? { of: undo } : { memory, version, user };
   const label = undo ? "Reverse this undo…" : `${user === SHARED ? "Who was told? " : ""}Undo…`;
   return h("button.link", { onclick: () => confirmUndo(openDialog(`Undo version ${version}`), selection) }, label);
 }
@@ -61,12 +61,13 @@ export async function undoAboutUser(owner) {
   else showToast(owner.agent ? "The history is still loading" : "There is nothing to undo");
 }
 
-/** Ask whose writes to undo, by default those of the owner's last author. */
+/** Ask whose writes to undo, by default those of the owner's last author. A type or a condition selects only events. */
 export function undoWriter({ user, agent, person, entries = [] }, writer = null, since = null) {
   const actors = [...new Set([writer, ...entries.map(({ actor }) => actor).reverse()])].filter(Boolean);
   const author = h(
     "select",
     actors.map((actor) => h("option", { value: actor }, formatActor(actor, person))),
+    h("option", { value: "" }, "Any author"),
   );
   const scopes = [[`${user}, all agents`, { user }]];
   if (agent) scopes.unshift([`${user}, agent ${agent}`, { user, agent }]);
@@ -75,30 +76,46 @@ export function undoWriter({ user, agent, person, entries = [] }, writer = null,
     "select",
     scopes.map(([label]) => h("option", label)),
   );
-  choosePeriod(
-    "Undo an author’s writes",
-    [renderField("Author", author), renderField("About", scope)],
-    () => ({ writer: author.value, ...scopes[scope.selectedIndex][1] }),
-    since,
+  const types = h("datalist", { id: "event-types" });
+  const type = h("input", { type: "text", list: types.id, autocomplete: "off", spellcheck: "false" });
+  const where = createConditionField('{"body.score": {"$lt": 0}}');
+  function readSelection(period) {
+    const events = { type: type.value.trim() || undefined, where: readCondition(where) };
+    if (!author.value && !((events.type || events.where) && period.since))
+      throw new Error("For any author, give an event type or a condition, and a time under “Stored from”.");
+    return { writer: author.value || undefined, ...events, ...scopes[scope.selectedIndex][1] };
+  }
+  const content = [
+    renderField("Author", author),
+    renderField("About", scope),
+    h("div.columns", renderField("Only events of this type (optional)", type), renderField("Only events that meet (optional)", where)),
+    types,
+  ];
+  const { signal } = choosePeriod("Undo an author’s writes", content, readSelection, since);
+  request("events/count", { query: { user, by: "type" }, signal }).then(
+    ({ items }) => fill(types, items.map((group) => h("option", { value: group.type }))),
+    () => {}, // The field works without suggestions.
   );
 }
 
+/** Ask for a period, and preview the undo that `readSelection` returns for it. Return the dialog. */
 function choosePeriod(title, content, readSelection, since = null) {
   const [from, to] = [since && formatLocal(since), null].map((value) =>
     h("input", { type: "datetime-local", step: 1, value }),
   );
-  const readTime = (field, extra = 0) =>
-    field.value ? new Date(Date.parse(field.value) + extra).toISOString() : undefined;
-  const period = h("div.columns", renderField("Stored from (optional)", from), renderField("Until (optional)", to));
+  const readTime = (field) => (field.value ? new Date(field.value).toISOString() : undefined);
+  const fields = h("div.columns", renderField("Stored from (optional)", from), renderField("Until (optional)", to));
   const dialog = openDialog(
     title,
-    createForm([h("h2", title), content, period], h("button.main", "Preview"), async () => {
+    createForm([h("h2", title), content, fields], h("button.main", "Preview"), async () => {
       // The field has whole seconds, and an author may write many times in one.
       const untouched = since && Date.parse(from.value) === Date.parse(formatLocal(since));
-      const selection = { ...readSelection(), since: untouched ? since : readTime(from), until: readTime(to, 999) };
+      const period = { since: untouched ? since : readTime(from), until: readTime(to)?.replace("000Z", "999999Z") };
+      const selection = { ...readSelection(period), ...period };
       confirmUndo(dialog, selection, await requestPlan(selection, dialog.signal));
     }),
   );
+  return dialog;
 }
 
 /** Show an undo's plan. What the undo takes back depends on the chosen answers, so each choice asks for a new plan. */
@@ -106,14 +123,15 @@ function confirmUndo(dialog, selection, firstPlan = null) {
   const leftOut = new Set();
   const included = new Set();
   let keepsAnswers = false;
-  // Later plans end where the first did, so that they leave out what the author has written since.
-  let until = firstPlan?.until ?? selection.until;
+  // An author who keeps writing would change every plan, so the user may choose to end where the first plan did.
+  let firstEnd = firstPlan?.until;
+  let until = selection.until;
   const makeRequest = () => ({ ...selection, until, keep_answers: keepsAnswers, leave_out: [...leftOut], include: [...included] });
 
   async function load(signal) {
     try {
       const plan = await requestPlan(makeRequest(), signal);
-      until = plan.until;
+      firstEnd ??= plan.until;
       return plan;
     } catch (error) {
       // A chosen answer may have been erased, or may only have been in the plan because of another. The error names it.
@@ -139,6 +157,15 @@ function confirmUndo(dialog, selection, firstPlan = null) {
       keepsAnswers = target.checked;
       replan();
     }
+    function renderEndChoice() {
+      const box = h("input", { type: "checkbox", checked: until === firstEnd });
+      box.onchange = () => {
+        until = box.checked ? firstEnd : selection.until;
+        replan();
+      };
+      return h("label", box, " Leave what was written after the first preview");
+    }
+    const hasGrown = !selection.of && plan.changes.length > 0 && plan.until > firstEnd;
     return [
       h(
         "p",
@@ -146,7 +173,8 @@ function confirmUndo(dialog, selection, firstPlan = null) {
           ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
           : "There is nothing to undo.",
       ),
-      selection.writer && renderSelection(selection),
+      renderSelection(selection),
+      (hasGrown || until === firstEnd) && renderEndChoice(),
       selection.user === SHARED && !selection.of && renderReach(plan.answers),
       renderCalls(plan.actions),
       renderChanges(plan.changes.filter(({ echo }) => !echo)),
@@ -162,11 +190,13 @@ function confirmUndo(dialog, selection, firstPlan = null) {
 
   function report(done) {
     const withdrawn = new Set(done.changes.map(({ id }) => id));
-    const reverse = () => confirmUndo(dialog, { of: done.id, user: selection.user });
+    const reverse = () => confirmUndo(dialog, { of: done.id });
     showResult(
       dialog,
       selection.of ? "Reversed" : "Undone",
       `${plural(done.changes.length, "change")} applied.`,
+      renderSelection(selection),
+      until !== selection.until && h("p.note.then", "What was written after the first preview has not been undone."),
       renderWarnings(done.warnings),
       renderCalls(done.actions),
       renderChanges(done.changes, true),
@@ -199,10 +229,14 @@ function confirmUndo(dialog, selection, firstPlan = null) {
   confirmPlan(dialog, action, firstPlan);
 }
 
-function renderSelection({ writer, user, agent, since, until }) {
+/** Say which writes the user has selected. The dialog's title already names a version, or a whole conversation. */
+function renderSelection({ writer, type, where, user, agent, since, until }) {
+  if (!(writer || since || until)) return null;
   const period = [since && ` from ${formatMoment(since)}`, until && ` until ${formatMoment(until)}`];
   const about = [user ? userText(user) : "everybody", agent && [", agent ", userText(agent)]];
-  return h("p.quiet", "Written by ", userText(formatActor(writer)), " about ", about, period, ".");
+  const events = [type && [" of type ", h("span.chip", userText(type))], where && [" that meet ", h("code", JSON.stringify(where))]];
+  const author = writer ? userText(formatActor(writer)) : "any author";
+  return h("p.quiet", type || where ? ["Events", events, ", written"] : "Written", " by ", author, " about ", about, period, ".");
 }
 
 function renderChanges(changes, isDone = false) {
