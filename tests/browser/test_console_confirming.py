@@ -152,7 +152,7 @@ def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, 
     tab.see("Events withdrawn: 1")
     assert run.events() == [good]
     tab.click("Done")
-    tab.see("An event, by an undo")
+    tab.see("Event 1, by an undo")
 
     visit(tab, f"session/rita/{good.session_id}")
     tab.see("1 event, 1 withdrawn")
@@ -160,7 +160,7 @@ def test_a_writers_events_are_withdrawn_from_the_log_and_reinstated(tab, house, 
     assert "updated" not in tab.read(".turn")[1]
 
     visit(tab, "log")
-    tab.click("An event, by an undo", "[role=row]")
+    tab.click("Event 1, by an undo", "[role=row]")
     tab.click("Reverse this undo…", "aside button")
     tab.click("Apply 1 change")
     tab.see("Events reinstated: 1")

@@ -37,6 +37,7 @@ class Pipeline:
         """The clock advances by `tick` µs per command."""
         self.partitions = partitions
         self.now = NOON
+        self.actor = "client/sb"
         self.log = log(lambda: self.now, partitions=partitions, marker=marker)
         self.store = MemoryStore()
         self.snapshots = [MemorySnapshot(KEY) for _ in range(partitions)]
@@ -68,7 +69,7 @@ class Pipeline:
         identifier = f"command-{self._said}"
         slot = slot_of_command(tenant, identifier, command) or 0
         secret = hashlib.sha256(identifier.encode()).digest()
-        return encode_command(Envelope(identifier, tenant, "client/sb", slot, secret, command))
+        return encode_command(Envelope(identifier, tenant, self.actor, slot, secret, command))
 
     def decide(self, command: Command, tenant: str) -> Accepted | Rejected:
         record = self.record(command, tenant)

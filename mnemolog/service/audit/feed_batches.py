@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
@@ -27,6 +28,7 @@ from mnemolog.domain.ports.changes import GONE, ChangeFilter
 from mnemolog.domain.ports.queries import EventRow
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import UNNAMED
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, is_erasure
 from mnemolog.domain.values.schema import Json, Payload, dump_given
 from mnemolog.projections.views.erasures import erased_owners
@@ -35,6 +37,7 @@ from mnemolog.service.audit.event_types import find_changes_of_type
 from mnemolog.service.audit.feed_rows import NOBODY, FactRows, Owner, find_owner, list_row_keys
 from mnemolog.service.audit.meaning import find_meaning, name_deletion_rows, name_kinds
 from mnemolog.service.audit.newest_first import LoggedItem
+from mnemolog.service.audit.undo_steps import describe_undo_step
 from mnemolog.service.events.models import describe_event
 
 _BATCH_BYTES = 512 << 10
@@ -48,6 +51,7 @@ _PAUSE_SECONDS = 0.001
 _MAX_VERSIONS = 200
 """If a memory has more versions, its changes are reported without the earlier values."""
 _SHOWN_WHOLE = MessageAdded | MemoryRestored
+_UNNAMED_TOKEN = re.compile(r"token/t-([0-9a-f]{4})[0-9a-f]{8}")
 
 
 @runtime_checkable
@@ -85,6 +89,8 @@ class _FoundChange(NamedTuple):
             document["fields"] = dump_given(self.payload)
         if has_meaning and (meaning := find_meaning(self.entry, self.payload, is_deleted=self.is_deleted)):
             document["meaning"] = meaning
+        if has_meaning and (step := describe_undo_step(self.payload, self.rows)):
+            document["undo"] = step
         if calls := self._list_calls():
             document["calls"] = [call._asdict() for call in calls]
         return document
@@ -98,7 +104,7 @@ class _FoundChange(NamedTuple):
         return read_all_calls({**row, "metadata": json.dumps(message.metadata)})
 
     def fits(self, change_filter: ChangeFilter) -> bool:
-        if change_filter.kinds and change_filter.kinds.isdisjoint(name_kinds(self.entry, self.payload)):
+        if change_filter.kinds and change_filter.kinds.isdisjoint(self._name_kinds()):
             return False
         if not self.entry.matches(change_filter.writer, change_filter.period):
             return False
@@ -111,8 +117,14 @@ class _FoundChange(NamedTuple):
         # Search the session's name and the event's agent too. They come from the rows, because an update's fact does
         # not contain them.
         names = [(row.get("deduplication_key"), row.get("emitter", {}).get("id")) for row in self.rows]
-        texts = _list_texts([entry.stream, entry.subject, entry.actor, entry.command, self.owner, names, new_values])
-        return any(wanted in text.casefold() for text in texts)
+        ids = [entry.stream, entry.subject, entry.actor, _name_writer(entry.actor or ""), entry.command]
+        step = describe_undo_step(self.payload, self.rows)
+        undo = step and ["undo", step["id"], step["action"], step.get("type")]
+        return any(wanted in text.casefold() for text in _list_texts([ids, self.owner, names, new_values, undo]))
+
+    def _name_kinds(self) -> set[str]:
+        step = describe_undo_step(self.payload, self.rows)
+        return name_kinds(self.entry, self.payload) | ({f"{step['item']}-{step['action']}"} if step else set())
 
 
 class BatchReader:
@@ -237,6 +249,15 @@ def _keep_typed(records: Sequence[FactRecord], typed: set[int], *, erasures: boo
         if (record.headers["stream"], record.headers["ce_subject"]) in events
         or (erasures and is_erasure(record.headers["ce_type"]))
     ]
+
+
+def _name_writer(actor: str) -> str | None:
+    """Return the name that the console shows for a writer that has none of its own (`formatActor` in `format.js`)."""
+    kind, _, name = actor.partition("/")
+    if kind == UNNAMED:
+        return f"local program {name}"
+    token = _UNNAMED_TOKEN.fullmatch(actor)
+    return f"unnamed token {token[1]}" if token else None
 
 
 def _list_texts(value: object) -> Iterator[str]:

@@ -70,6 +70,18 @@ class FeedMeaning(TypedDict):
     receipt: NotRequired[FeedReceipt]
 
 
+class FeedUndo(TypedDict):
+    """What an undo did to one item, for display."""
+
+    id: Annotated[
+        str, Field(description="the undo's id, which all of its changes share; pass it as `of` to reverse it")
+    ]
+    item: Literal["memory", "message", "event"]
+    action: Literal["updated", "retired", "restored", "withdrawn", "reinstated"]
+    type: NotRequired[Annotated[str, Field(description="an event's current type")]]
+    edit: NotRequired[Annotated[bool, Field(description="true if an edit of a message caused the undo")]]
+
+
 @with_config(_OPEN)
 class FeedEntry(TypedDict):
     """A change to one item, which is identified by `stream` and `subject`."""
@@ -99,6 +111,7 @@ class FeedEntry(TypedDict):
     ]
     took: NotRequired[Annotated[int, Field(description="for an erasure, the number of erased facts")]]
     meaning: NotRequired[FeedMeaning]
+    undo: NotRequired[FeedUndo]
     fields: NotRequired[FeedFields]
     expired: NotRequired[Annotated[dict[str, int], Field(description="for an expiry, the erased facts by subject")]]
     agentID: Annotated[str | None, Field(description="the agent of a memory or message")]

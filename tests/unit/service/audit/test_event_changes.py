@@ -7,10 +7,11 @@ import pytest
 
 from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.ports.changes import ChangeFilter
+from mnemolog.domain.references import NO_PARTICIPANT
 from mnemolog.domain.values.streams import own_id
 from tests.support.audit.feeds import open_feed, read_backwards, read_forwards
 from tests.support.pipeline import Pipeline
-from tests.support.sample_commands import add_event, delete_event, expire, update_events
+from tests.support.sample_commands import add_event, create_session, create_space, delete_event, expire, update_events
 
 pytestmark = pytest.mark.unit
 select = partial(ChangeFilter, "acme")
@@ -85,3 +86,26 @@ def test_a_follower_gets_each_expired_event_once_whatever_its_filter(order):
 
     last, first = read_backwards(open_feed(order.pipeline), select(frozenset({"erased"})))
     assert [*first["expired"], *last["expired"]] == expected
+
+
+@pytest.mark.parametrize(
+    ("actor", "shown"),
+    [
+        ("anonymous", "local program"),
+        ("anonymous/judge.py", "Local program judge"),
+        ("token/t-1a2b3c4d5e6f", "unnamed token 1a2b"),
+    ],
+)
+def test_a_writer_is_found_by_the_name_that_the_console_shows(order, actor, shown):
+    order.pipeline.actor = actor
+    order.pipeline.say(add_event())
+    assert [entry["actor"] for entry in read_backwards(open_feed(order.pipeline), select(text=shown))] == [actor]
+
+
+@pytest.mark.parametrize(("participant", "user"), [("erik", "erik"), (NO_PARTICIPANT, "client/planner")])
+def test_an_sdk_session_belongs_to_its_participant_if_it_has_one(participant, user):
+    pipeline = Pipeline(1)
+    pipeline.say(create_space("client/planner"))
+    space = own_id(pipeline.facts(0)[-1].headers["stream"])
+    pipeline.say(create_session(space, "client/planner", participants=[participant]))
+    assert [entry["invokerID"] for entry in read_backwards(open_feed(pipeline))] == [user, "client/planner"]

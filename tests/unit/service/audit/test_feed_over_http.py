@@ -101,6 +101,27 @@ def test_feed_replicas_stay_in_sync_through_updates_deletions_and_a_restore(tmp_
         assert (copied_types, follower.restarts) == ([event.type for event in order.events()], 1)
 
 
+def test_every_change_of_an_undo_has_its_id_and_is_found_by_what_it_did(tmp_path):
+    with connect(tmp_path) as (memory, http):
+        memory.add("Ann rows.", user="ann")
+        memory.conversation("chat", user="ann").add("user", "Hello.")
+        event = memory.session("order", user="ann").add("paid")
+        undo = memory.undo(writer=event.writer, user="ann").apply()
+        reversal = memory.undo(of=undo.id, user="ann").apply()
+
+        def find(**query):
+            steps = [entry["undo"] for entry in http.get("/audit/changes", params=query).json()["entries"]]
+            return sorted((step["item"], step["action"], step.get("type"), step["id"]) for step in steps)
+
+        withdrawn = [("event", "withdrawn", "paid", undo.id), ("message", "withdrawn", None, undo.id)]
+        assert find(find="withdrawn") == withdrawn
+        assert find(find=undo.id) == sorted([*withdrawn, ("memory", "retired", None, undo.id)])
+        assert find(what="event-withdrawn") == withdrawn[:1]
+        assert find(what="event-reinstated") == [("event", "reinstated", "paid", reversal.id)]
+        assert len(find(what="event-updated")) == 2
+        assert len(find(find="undo")) == 6
+
+
 def test_the_openapi_document_describes_every_field_of_an_entry(tmp_path):
     with connect(tmp_path) as (memory, http):
         kept = memory.add("Ann rows.", user="ann", metadata={"a": 1})
@@ -111,6 +132,7 @@ def test_the_openapi_document_describes_every_field_of_an_entry(tmp_path):
         call = {"id": "1", "type": "function", "function": {"name": "pay", "arguments": "{}"}}
         memory.conversation("chat", user="ann").add("assistant", "Paying.", metadata={"tool_calls": [call]})
         memory.session("order", user="ann").add("paid", {"large": 2**70})
+        memory.undo(conversation="chat", user="ann").apply()
         memory.set_retention(message_days=3)
         entries = http.get("/audit/changes?after=start").json()["entries"]
         entries += http.get("/audit/changes?after=start&shape=copy").json()["entries"]

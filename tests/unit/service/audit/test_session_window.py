@@ -6,9 +6,8 @@ from types import SimpleNamespace
 import pytest
 from pydantic import ValidationError
 
-from mnemolog.domain.aggregates.session_commands import EventWithdrawal, NamedEventChange
+from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.ports.changes import ChangeFilter
-from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.projections.queries import StoreQueries
@@ -19,7 +18,6 @@ from tests.support.audit.feeds import open_feed, read_backwards
 from tests.support.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
-UNDO = proposal_id("undo", "acme")
 
 
 @pytest.fixture
@@ -30,8 +28,7 @@ def run():
         pipeline.say(commands.add_event())
     space, session, *_ = (own_id(record.headers["stream"]) for record in [*pipeline.facts(0), *pipeline.facts(1)])
     for sequence in range(8, 12):
-        withdrawal = EventWithdrawal(sequence_id=sequence, withdrawn=True, undo=UNDO)
-        pipeline.say(commands.update_events(space, session, withdrawal))
+        pipeline.say(commands.update_events(space, session, commands.withdraw_event(sequence)))
     pipeline.say(commands.delete_event(space, session, 12))
 
     def find(tenant="acme", **query):

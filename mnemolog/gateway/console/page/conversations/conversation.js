@@ -13,7 +13,7 @@ import { watchOwner } from "../people/watching.js";
 import { showGiven } from "./given.js";
 import { labelTechnical, nameConversation, nameSpeaker, renderMessages, RESULT } from "./messages.js";
 import { renderTrialButton } from "./trial.js";
-import { attachResults, findPending, splitTurns } from "./turns.js";
+import { attachResults, findPending, findSystemMessages, splitTurns } from "./turns.js";
 
 export async function showConversation(user, agent, name) {
   const cursor = await fetchLogCursor();
@@ -94,6 +94,7 @@ async function loadConversation(user, agent, name) {
   ]);
 
   const stored = new Map(owner.entries.filter(({ what }) => what === "message-added").map(({ id, at }) => [id, at]));
+  const system = findSystemMessages(owner.entries, name);
   const pending = findPending(transcript);
   const grouped = splitTurns(
     transcript.map((message) => {
@@ -101,6 +102,7 @@ async function loadConversation(user, agent, name) {
       return {
         ...message,
         stored: stored.get(message.id),
+        system: system.get(message.id),
         speaker: nameSpeaker(message),
         technical,
         isResult: technical === RESULT,

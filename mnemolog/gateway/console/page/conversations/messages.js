@@ -45,6 +45,7 @@ export function renderMessages(messages, renderExtra = () => null) {
     ];
     return [
       isNewDay && h("p.dayline", day),
+      renderSystemMessages(message, false),
       h(
         classes.filter(Boolean).join("."),
         { "data-id": id, "aria-label": `${eventType ? "Event" : "Message"} ${number} from ${speaker}` },
@@ -66,9 +67,26 @@ export function renderMessages(messages, renderExtra = () => null) {
           message.calls?.map((call) => renderCall(call, renderExtra)),
         ),
       ),
+      renderSystemMessages(message, true),
     ];
   });
 }
+
+/** Return the system messages that were published before a message, or else after it. Its tool results are shown with it. */
+function renderSystemMessages({ system = [], calls = [], stored }, isAfter) {
+  const ofResults = isAfter ? calls.flatMap(({ result }) => result?.system ?? []) : [];
+  const entries = [...system.filter(({ after = false }) => after === isAfter), ...ofResults];
+  const isLater = stored > (route.at ?? Infinity);
+  return entries.length > 0 && h(`div.system${isLater ? ".later" : ""}`, entries.map(renderSystemMessage));
+}
+
+/** Return a system message that was published with a turn. `absence` explains why its text may be missing. */
+export const renderSystemMessage = ({ role, name, text, absence = "The same text as earlier in this conversation." }) =>
+  h(
+    "section.call",
+    h("div.from", role === "developer" ? "Developer message" : "System message", name && [": ", userText(name)]),
+    text === undefined ? h("p.from", absence) : renderData(text),
+  );
 
 /** Return who wrote an event, when it was stored if its writer gave it another time, and who changed it last. */
 function renderProvenance({ created, stored, writer, updated, editor }) {

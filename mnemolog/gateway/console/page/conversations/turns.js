@@ -36,6 +36,15 @@ export function attachResults(turn) {
   });
 }
 
+/** Return the system messages in an owner's history, by the id of their message. A repeated text is stored only once. */
+export function findSystemMessages(entries, conversation) {
+  const holders = entries.filter(({ what, fields }) => what === "message-added" && fields.group === conversation && fields.system);
+  const copies = holders.flatMap(({ fields }) => fields.system).filter(({ id, text }) => id && text !== undefined);
+  const texts = new Map(copies.map(({ id, text }) => [id, text]));
+  const complete = (entry) => ({ text: texts.get(entry.id), ...entry, absence: "Its text was erased with an earlier message." });
+  return new Map(holders.map(({ id, fields }) => [id, fields.system.map(complete)]));
+}
+
 /** Return the ids of the pending questions that no other message has accepted. Equal marks are accepted together. */
 export function findPending(messages) {
   const marks = new Map();

@@ -5,7 +5,10 @@ import { h } from "./dom.js";
 const HEAD = 32,
   HEIGHT = 36;
 
-/** Create a table; `draw` returns a row's cells, `open` is called with the selected row, `end` near the last row. */
+/**
+ * Create a table. `draw` returns a row's cells, and `open` is called with the selected row. `end` asks for more data: near
+ * the last row, and while a visible row `isPartial`.
+ */
 export function createTable(name, heads, rows, draw, open, end = () => {}) {
   const space = h("div.space"),
     body = h(
@@ -47,7 +50,8 @@ export function createTable(name, heads, rows, draw, open, end = () => {}) {
       }),
     );
     if (had) focus();
-    if (to >= shown.length && shown.length && body.clientHeight) end();
+    const needsMore = to >= shown.length || shown.slice(from, to).some((row) => row.isPartial);
+    if (needsMore && shown.length && body.clientHeight) end();
   };
   body.addEventListener("scroll", () => requestAnimationFrame(paint));
   const chose = (line) => {

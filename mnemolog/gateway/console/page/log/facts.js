@@ -1,5 +1,6 @@
 /* Describe the entries of the log in words. Their details show the log's own names. */
 
+import { renderMetadata, renderSystemMessage } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
@@ -10,6 +11,7 @@ import { offerReceipt } from "./erasures.js";
 
 /** The invisible text of a message that has only tool calls or media. */
 const NO_WORDS = "\u2060";
+const SHOWN_TYPES = 3;
 const VERBS = {
   "memory-added": "memory added",
   "memory-retired": "retired",
@@ -33,7 +35,7 @@ export const KINDS = {
   learned: ["memory-added"],
   changed: ["memory-updated", "event-updated", "session-updated", "space-updated"],
   said: ["message-added", "event-appended"],
-  retired: ["memory-retired", "memory-restored", "message-withdrawn", "message-reinstated"],
+  retired: ["memory-retired", "memory-restored", "message-withdrawn", "message-reinstated", "event-withdrawn", "event-reinstated"],
   deleted: ["memory-deleted", "event-deleted", "session-deleted", "space-deleted", "erased"],
   access: [
     "client-created",
@@ -53,7 +55,11 @@ const ACTIONS = { held: "hold placed", released: "hold released" };
 const ITEMS = { person: "A user", owner: "One agent’s data of a user", space: "A memory space", event: "An event" };
 
 /** Return the name under which the server's filter finds an entry. */
-export const nameKind = ({ what, meaning }) => (meaning?.action === "released" ? "person-released" : what);
+export function nameKind({ what, meaning, undo }) {
+  if (undo) return `${undo.item}-${undo.action}`;
+  return meaning?.action === "released" ? "person-released" : what;
+}
+
 const marksUnread = (entry) => entry.changes?.some(({ field, after }) => field === "unread" && after);
 /** Learning marks each message that it has read, which changes nothing of the message. */
 export const isReadMark = (entry) => entry.what === "message-read" && !marksUnread(entry);
@@ -100,6 +106,20 @@ function describeMeaning({ action, item, counts = {}, records, receipt }, set) {
   return `${describeCounts(counts) || (receipt ? subject : `Part of ${subject.toLowerCase()}`)} ${action}`;
 }
 
+/** Return a chip for each of the first types among the events that an undo has changed. */
+export function renderTypes(entries) {
+  const types = [...new Set(entries.flatMap(({ undo }) => undo?.type ?? []))].sort();
+  const others = types.length - SHOWN_TYPES;
+  return [
+    types.slice(0, SHOWN_TYPES).map((type) => [h("span.chip", userText(type)), " "]),
+    others > 0 && [h("span.chip", plural(others, "other type")), " "],
+  ];
+}
+
+/** Return the button that reverses an undo, if the credential may do that. */
+export const renderReversal = (undo) =>
+  undo && mayChange() && hasRight("program") && h("button", { onclick: () => reverseUndo(undo.id) }, "Reverse this undo…");
+
 /** Return the text of an entry; for a change, the differences. */
 export function renderFactText(entry) {
   const set = Object.fromEntries(entry.changes.map((one) => [one.field, one])),
@@ -107,7 +127,7 @@ export function renderFactText(entry) {
   const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
   if (entry.meaning) return h("span.quiet", describeMeaning(entry.meaning, set));
   if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
-  if (isWithdrawal(entry)) return h("span.quiet", "An event, by an undo");
+  if (isWithdrawal(entry)) return h("span.quiet", renderTypes([entry]), `Event ${findSequenceId(entry.subject)}, by an undo`);
   if (entry.what === "signed-out") return h("span.quiet", "A session in the console");
   if (entry.what.endsWith("-revoked")) return h("span.quiet", Object.entries(entry.fields).map(([name, id]) => [`${name}: `, userText(id)]));
   if (entry.what.startsWith("event-") && (entry.fields?.type || entry.fields?.body)) return renderEvent(entry.fields);
@@ -139,16 +159,21 @@ function linkToSession(entry, id) {
   return link;
 }
 
-function renderTools({ what, stream, time, actor, fields, invokerID: user, agentID: agent }) {
+function renderTools({ what, stream, time, actor, undo, invokerID: user, agentID: agent }) {
   const place = { at: Date.parse(time), id: what.startsWith("memory") ? stream.split("/").at(-1) : null };
   const mayUndo = (agent || what === "event-appended") && actor && mayChange() && hasRight("program");
-  const undo = what === "event-updated" && fields?.withdrawn && fields.undo;
   const tools = [
     agent && h("a.button", { href: makeLink(["person", user, agent], place) }, "Memories at that time"),
     mayUndo && h("button", { onclick: () => undoWriter({ user, agent }, actor, time) }, "Undo…"),
-    undo && mayChange() && hasRight("program") && h("button", { onclick: () => reverseUndo(undo) }, "Reverse this undo…"),
+    renderReversal(undo),
   ];
   return tools.some(Boolean) && h("div.tools", tools);
+}
+
+/** Return what was stored beside an entry's text: an event's metadata, or a message's system messages. */
+function renderExtras({ what, fields }) {
+  const extras = [what === "event-appended" && renderMetadata(fields.metadata), fields?.system?.map(renderSystemMessage)];
+  return extras.some(Boolean) && h("div", extras);
 }
 
 /** Show all details of an entry. */
@@ -158,6 +183,7 @@ export function showFact(entry) {
   showPane(
     [
       h("p.full", renderFactText(entry)),
+      renderExtras(entry),
       renderProperties([
         ["What", `${entry.what}, version ${entry.version}`],
         ["When", formatTime(at, "full")],

@@ -1,14 +1,14 @@
 /* The log, newest first. Scrolling loads older entries, and new ones appear at the top. */
 
 import { request } from "../frame/api.js";
-import { $, fill, h, userText } from "../frame/dom.js";
+import { $, fill, h, keepPlace, userText } from "../frame/dom.js";
 import { followLog } from "../frame/feed.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
 import { explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
 import { createRestarter, wait } from "../frame/scope.js";
 import { createTable } from "../frame/table.js";
 import { KINDS, describeAction, nameKind, renderFactText, showFact } from "./facts.js";
-import { foldErasures, renderFoldedText, showFolded } from "./folding.js";
+import { describeFolded, foldRuns, renderFoldedText, showFolded } from "./folding.js";
 import { identifyEntry, Rows } from "./rows.js";
 
 const PAGE = 200,
@@ -34,18 +34,21 @@ const formatWhen = (time) =>
 
 const renderCells = (entry) => [
   h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, formatWhen(Date.parse(entry.time))),
-  h("span", describeAction(entry)),
+  h("span", entry.folded ? describeFolded(entry) : describeAction(entry)),
   h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
   h("span", entry.folded ? renderFoldedText(entry) : renderFactText(entry)),
   h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
 ];
 
-/** Return whether an entry gets a row. The server has applied the filter, except to the erasures in the feed. */
+/**
+ * Return whether an entry gets a row. The server has applied the filter, except to the erasures in the feed. It also
+ * counts a withdrawn event as changed.
+ */
 function matches(entry, kinds, text) {
   if (entry.meaning?.action === "bookkeeping") return false;
-  if (!entry.took) return true;
-  const names = [entry.stream, entry.subject, entry.actor, entry.command];
-  return (!kinds || kinds.includes(nameKind(entry))) && names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
+  if ((entry.took || entry.undo) && kinds && !kinds.includes(nameKind(entry))) return false;
+  const names = [entry.stream, entry.subject, entry.actor, formatActor(entry.actor), entry.command];
+  return !entry.took || names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
 }
 
 export async function showLog(kind = "") {
@@ -99,12 +102,12 @@ export async function showLog(kind = "") {
   }
 
   function open(line) {
-    opened = line.folded ? null : line;
-    if (opened) showFact(line);
+    opened = line;
+    if (!line.folded) showFact(line);
     else
       showFolded(line, () => {
         for (const entry of line.folded) unfolded.add(identifyEntry(entry));
-        showPane(null);
+        closeDetails();
         draw();
       });
   }
@@ -114,23 +117,34 @@ export async function showLog(kind = "") {
     showPane(null);
   }
 
+  /** Keep the details in step with their row, which may have been erased or, if it is folded, may have grown. */
+  function updateDetails() {
+    if (!opened.folded) {
+      if (!search.rows.shown.includes(opened)) closeDetails();
+      return;
+    }
+    const line = lines.find(({ folded }) => folded?.includes(opened.folded[0]));
+    if (!line || $("pane").hidden) closeDetails();
+    else if (line.folded.length !== opened.folded.length || line.isPartial !== opened.isPartial) keepPlace($("pane"), () => open(line));
+  }
+
   function draw(isAsked = false) {
     const { rows, next } = search;
     const adds = rows.fresh.length > 0 && (isAsked || (table.body.scrollTop < TOP && !isPaused));
     if (adds) rows.showFresh();
-    if (opened && !rows.shown.includes(opened)) closeDetails();
     pill.textContent = `${rows.fresh.length.toLocaleString("en")} new`;
     pill.hidden = !rows.fresh.length;
     count.textContent = `${plural(rows.shown.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
     none.hidden = rows.shown.length > 0 || next !== null;
     const before = lines.length;
-    lines = foldErasures(rows.shown, unfolded);
+    lines = foldRuns(rows.shown, unfolded, next !== null);
+    if (opened) updateDetails();
     table.set(lines, adds ? Math.max(0, lines.length - before) : 0);
   }
 
   async function loadOlder() {
     const current = search;
-    if (current.isLoading) return;
+    if (current.isLoading || current.next === null) return;
     current.isLoading = true;
     const { query, signal, rows } = current;
     try {
@@ -144,8 +158,11 @@ export async function showLog(kind = "") {
       }
     } catch (error) {
       state.textContent = error.message;
+      return;
+    } finally {
+      current.isLoading = false;
     }
-    current.isLoading = false;
+    draw(); // The table asks again if a visible row is still incomplete.
   }
 
   /** End the last search with its feed, and start one for the filter's current values. */

@@ -4,9 +4,9 @@ export const identifyEntry = ({ stream, version }) => `${stream}@${version}`;
 const identifyItem = ({ stream, subject }) => `${stream} ${subject}`;
 
 /** Return an entry as the server shows it once its item has been soft-deleted. */
-function hide({ stream, version, subject, position, time, command }, item) {
+function hide({ stream, version, slot, subject, position, time, command }, item) {
   const meaning = { action: "hidden", item };
-  return { stream, version, subject, position, time, command, what: "erased-fact", actor: null, changes: [], meaning };
+  return { stream, version, slot, subject, position, time, command, what: "erased-fact", actor: null, changes: [], meaning };
 }
 
 /** `shown` has the entries in the table, and `fresh` the new ones that wait above it. Both are newest first. */
