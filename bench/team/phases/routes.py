@@ -170,5 +170,5 @@ def open_console_pages(context: Context) -> Iterator[Step]:
     ]
     for path, query in requests:
         yield Request(f"GET /console/api/{path}", query, headers=signed_in)
-    query = {"stream": context.session, "limit": 200}
+    query = {"stream": context.session, "first": 0, "last": 199, "limit": 1_000}
     yield Request("GET /console/api/audit/changes", query, headers=signed_in, label="of the long session")

@@ -143,7 +143,7 @@ function isNearEdge(shown, time) {
 function listMarks(shown) {
   const { created, last_stored: lastStored } = shown.session;
   const times = [Date.parse(created), Date.parse(lastStored ?? created)];
-  // A batch has one time, and may fill the rest of the window. A step forward then needs a stop just after it.
+  // A batch is stored within a millisecond, and may fill the rest of the window. A step forward then needs a stop just after it.
   if (shown.last !== null) times.push(...listAppends(shown).slice(-1).map(({ at }) => at + 1));
   const marks = shown.entries.map((entry) => ({ ...entry, erased: Boolean(entry.took) }));
   return [...marks, ...times.map((at) => ({ what: "event-appended", at }))].sort((left, right) => left.at - right.at);

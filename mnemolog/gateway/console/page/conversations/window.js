@@ -3,7 +3,7 @@
  * that it does not matter how many changes the session has had since.
  *
  * A window has the server's description of the `session`, and `entries`, oldest first. `first` and `last` are sequence ids,
- * or null if the window reaches that end of the session.
+ * or null if the window reaches that end of the session. `end` is the sequence id from which new events are counted.
  */
 
 import { ignoreMissing, request } from "../frame/api.js";
@@ -31,7 +31,7 @@ export async function openWindow(id, around) {
   const session = await fetchSession(id, around);
   if (!session) return null;
   const opened = await loadRange(id, session, session.first, session.last);
-  return { ...opened, end: listAppends(opened).at(-1)?.sequence ?? 0 };
+  return { ...opened, end: opened.entries.reduce((end, { subject }) => Math.max(end, findSequenceId(subject) ?? 0), 0) };
 }
 
 /** Load a window again. At the end of a session it takes in new events, but only as many as one side has. */
@@ -47,9 +47,8 @@ export async function addEarlier({ id, first, last, end }) {
 
 export const addLater = ({ id, first, last }) => reloadWindow({ id, first, last: null, end: last });
 
-/** Return the `sequence` id of each event in a window, and the time `at` which it was stored. */
-export const listAppends = ({ entries }) =>
-  entries.filter(({ what }) => what === "event-appended").map(({ subject, at }) => ({ sequence: findSequenceId(subject), at }));
+/** Return the entries that added a window's events. */
+export const listAppends = ({ entries }) => entries.filter(({ what }) => what === "event-appended");
 
 /** Return a window's events at a time. Later events are included as first written. */
 export function foldEvents({ entries }, time) {
