@@ -71,7 +71,7 @@ class FeedMeaning(TypedDict):
 
 
 class FeedUndo(TypedDict):
-    """What an undo did to one item, for display."""
+    """Describes the change that an undo made to one item, for display."""
 
     id: Annotated[
         str, Field(description="the undo's id, which all of its changes share; pass it as `of` to reverse it")

@@ -20,11 +20,15 @@ EVENT_KINDS = frozenset({"event-withdrawn", "event-reinstated"})
 
 
 def describe_undo_step(payload: Payload | None, rows: Sequence[Row]) -> FeedUndo | None:
-    """Return what an undo did in a fact, or None if no undo made it. `rows` are the current rows of the fact's item."""
+    """Describe the change that an undo made in this fact, or return None if the fact is not part of an undo.
+
+    `rows` are the current view rows of the fact's item.
+    """
     match payload:
         case EventWithdrawn(undo=undo, withdrawn=is_withdrawn):
             step = FeedUndo(id=undo, item="event", action="withdrawn" if is_withdrawn else "reinstated")
-            if event_type := rows[-1].get("type"):  # After a repair, an event's row may lack its first fact.
+            # The type is missing if a repair has lost the fact that added the event.
+            if event_type := rows[-1].get("type"):
                 step["type"] = event_type
         case MessageWithdrawn(undo=undo):
             step = FeedUndo(id=undo, item="message", action="withdrawn")

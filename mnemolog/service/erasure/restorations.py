@@ -28,7 +28,7 @@ async def find_restored(
     memories: Sequence[MemoryRow],
     learned: Sequence[MemoryRow] = (),
 ) -> list[MemoryRow]:
-    """Return the memories that become current if the messages are erased, and then the memories. Oldest come first.
+    """Predict which older memories become current if we erase `messages` and then `memories`, oldest first.
 
     The `learned` memories are erased along with their conversation, so the memories that they replaced are kept.
     """
@@ -50,10 +50,11 @@ async def find_restored(
 
 
 async def _read_lineages(ports: Ports, tenant: str, memories: Sequence[MemoryRow]) -> dict[str, Sequence[MemoryRow]]:
-    """Return the members of these memories' lineages, and of every lineage that shares a member with one of them."""
+    """Read the lineages (chains of replacements) of these memories, and every lineage that overlaps with them."""
     members: dict[str, Sequence[MemoryRow]] = {}
     queue = list(memories)
-    for row in queue:  # The queue grows during the loop.
+    # We append to the queue while iterating over it.
+    for row in queue:
         await asyncio.sleep(0)
         for identifier in list_lineages(row):
             if identifier not in members:
@@ -63,7 +64,10 @@ async def _read_lineages(ports: Ports, tenant: str, memories: Sequence[MemoryRow
 
 
 class _Lineages:
-    """A scratch copy of some lineages. It implements the part of `StateReader` that the rules of lineages read."""
+    """An in-memory copy of some lineages (chains of replaced memories), on which an erasure can be simulated.
+
+    It implements the methods of `StateReader` that the lineage rules need.
+    """
 
     def __init__(self, tenant: str, members: Mapping[str, Sequence[MemoryRow]]) -> None:
         self._tenant = tenant
@@ -97,7 +101,7 @@ class _Lineages:
         return sorted((row for row in current if not is_current(row, now)), key=lambda row: (row["created"], row["id"]))
 
     def _erase(self, names: Sequence[str]) -> None:
-        """Change the states as the facts of `purge_many` would."""
+        """Simulate erasing these memories, by making the same state changes as `purge_many`."""
         staying_retired = verdicts.find_staying_retired(self._reader, names, _RULES)
         removed = {name: apply_change(state, MemoryRetired(why="removed")) for name, state in staying_retired.items()}
         drafts = lineage.settle_lineages(self._reader, {**dict.fromkeys(names), **removed}, _RULES)
