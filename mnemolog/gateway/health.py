@@ -17,7 +17,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure
-from mnemolog.service.health import WRITES, has_metrics_token
+from mnemolog.service.health import collect_problems, find_worst, has_metrics_token
 
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 CLOSED = {
@@ -50,13 +50,32 @@ code {{ font-size: 0.95em }}
 """
 
 
+class HealthCheck(TypedDict):
+    """A part that the server depends on. Its `status` is `well`, `watch` or `broken`."""
+
+    name: str
+    label: str
+    status: str
+    text: str
+
+
+class HealthVerdict(TypedDict):
+    """What the worst problem means for agents."""
+
+    status: str
+    headline: str
+    advice: str
+
+
 class Health(TypedDict):
-    """The server's health: the `reasons` why it is not ready, the parts that are `behind`, and its `integrity`."""
+    """The server's health. `checks` lists every part, `reasons` those that fail, and `behind` those that lag."""
 
     status: str
     reasons: NotRequired[dict[str, str]]
     behind: NotRequired[dict[str, str]]
     integrity: NotRequired[dict[str, Any]]
+    verdict: NotRequired[HealthVerdict]
+    checks: NotRequired[list[HealthCheck]]
 
 
 async def live(call: Call) -> Response:
@@ -81,23 +100,27 @@ async def home(call: Call) -> Response:
 
 
 async def ready(call: Call) -> Response:
-    """Answer the readiness probe: 200, or 503 with the reasons.
+    """Answer the readiness probe with 200 or 503, and with the state of every part.
 
-    A ready server also reports why writes or searches fail, how far search lags, and the last integrity check.
+    Some problems leave the server ready, such as a failing language model.
     """
-    reasons = await call.services.health.find_faults()
-    if reasons.keys() - {WRITES}:
-        return answer({"status": "not ready", "reasons": dict(reasons)}, 503)
-    report = Health(status="ready")
-    if fault := await call.services.health.find_search_fault():
-        reasons = {**reasons, "search": fault}
-    if reasons:
-        report["reasons"] = dict(reasons)
-    if lag := call.services.health.explain_search_lag():
-        report["behind"] = {"search": lag}
+    checks = await call.services.health.run_checks()
+    is_ready = all(check.effect.is_ready for check in checks if check.problem)
+    report = Health(status="ready" if is_ready else "not ready")
+    if reasons := collect_problems(checks, "broken"):
+        report["reasons"] = reasons
+    if behind := collect_problems(checks, "watch"):
+        report["behind"] = behind
     if integrity := await call.services.health.describe_integrity():
         report["integrity"] = integrity
-    return answer(report)
+    if worst := find_worst(checks):
+        report["verdict"] = HealthVerdict(
+            status=worst.status, headline=worst.effect.headline, advice=worst.effect.advice
+        )
+    report["checks"] = [
+        HealthCheck(name=check.name, label=check.label, status=check.status, text=check.text) for check in checks
+    ]
+    return answer(report, 200 if is_ready else 503)
 
 
 async def metrics(call: Call) -> Response:

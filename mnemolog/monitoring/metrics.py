@@ -24,6 +24,7 @@ from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import decode_outcome, is_rejection, is_repeat
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord, Transaction
+from mnemolog.extraction.status import ModelStatus
 from mnemolog.version import read_version
 
 _LATENCY_BUCKETS_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
@@ -117,6 +118,11 @@ class Metrics:
         self.search_failing = Gauge(
             "mnemolog_search_failing", "1 while the embeddings endpoint fails for searches.", registry=registry
         )
+        self.learning_failing = Gauge(
+            "mnemolog_learning_failing",
+            "1 while this process's requests to the learning model fail.",
+            registry=registry,
+        )
         self.search_cache = Gauge(
             "mnemolog_search_cache_bytes", "Memory used by the indexes of recently searched users.", registry=registry
         )
@@ -188,6 +194,12 @@ class Metrics:
             "Reads dropped from the usage log's buffer while the log could not be written.",
             registry=registry,
         )
+
+    def watch_learning(self) -> ModelStatus:
+        """Return a status for the process's learners, which the metrics will show."""
+        status = ModelStatus()
+        self.learning_failing.set_function(lambda: bool(status.fault))
+        return status
 
     def record_chat(self, result: str, added_seconds: float) -> None:
         """Record the end of a chat completion."""

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import cached_property
+from http import HTTPStatus
 
 import httpx2
 
@@ -33,6 +34,8 @@ class HttpChatModel:
         self._url = url.replace("/chat/completions", "", 1)
         self._key = key
         self._timeout = timeout
+        self.fault = ""
+        """Why the latest request failed, or "" if it succeeded or its caller was at fault."""
 
     async def send(self, route: str, body: bytes | None) -> _Response:
         """Send a request, and return its response once the headers have arrived. Raises ModelFailure."""
@@ -43,9 +46,15 @@ class HttpChatModel:
         timeout = httpx2.Timeout(None, connect=_CONNECT_SECONDS)
         url = join_route(self._url, route)
         deadline = asyncio.get_running_loop().time() + self._timeout
-        async with _enforce_deadline(deadline):
-            request = self._client.build_request(method, url, headers=headers, content=body, timeout=timeout)
-            response = await self._client.send(request, stream=True)
+        try:
+            async with _enforce_deadline(deadline):
+                request = self._client.build_request(method, url, headers=headers, content=body, timeout=timeout)
+                response = await self._client.send(request, stream=True)
+        except ModelFailure as error:
+            self.fault = str(error)
+            raise
+        has_failed = response.is_server_error or response.status_code == HTTPStatus.UNAUTHORIZED
+        self.fault = f"the model answered the latest request with status {response.status_code}" if has_failed else ""
         is_secret = len(self._key) >= _LEAST_SECRET_CHARACTERS or not response.is_success
         return _Response(response, deadline, self._key.encode() if is_secret else b"")
 

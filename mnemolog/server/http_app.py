@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 from starlette.types import ASGIApp
@@ -24,8 +25,12 @@ from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.http_server import gateway_settings
 from mnemolog.server.tenants import choose_tenant
 from mnemolog.service.audit.erasure_records import ErasureRecords
+from mnemolog.service.checks import NO_CHAT, NO_LEARNING, NO_SIGN_IN, Check
 from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
+
+_NO_FAILURE = "no failure reported"
+"""Endpoints are judged by their latest request, because a test request to a model would cost tokens."""
 
 
 def build_app(  # noqa: PLR0913 -- server-only dependencies
@@ -40,22 +45,37 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
     metrics: RenderMetrics,
     chat_metrics: ChatMetrics,
     integrity: ReadIntegrity | None = None,
+    find_learning_fault: Callable[[], Awaitable[str]] | None = None,
 ) -> ASGIApp:
-    """Return the app with all routes."""
+    """Return the app with all routes. `find_learning_fault` asks the workers that learn in other processes."""
     settings = backend.settings
     store = backend.store
     partitions = backend.deployment.partitions
     http = gateway_settings(settings, token_key)
     if settings.no_auth and settings.runtime == "embedded":
         http = replace(http, no_auth_tenant=choose_tenant(FolderFiles(settings.data)))
+    model = HttpChatModel(settings.chat_url, settings.chat_key, settings.chat_wait)
+    identity_provider = issuer(settings)
+
+    async def check_endpoints() -> Sequence[Check]:
+        checks = []
+        learning_fault = backend.learning.fault or (await find_learning_fault() if find_learning_fault else "")
+        if settings.extract_url or learning_fault:
+            checks.append(Check("learning", "Learning model", learning_fault, NO_LEARNING, _NO_FAILURE))
+        if settings.chat_url:
+            checks.append(Check("chat", "Chat model", model.fault, NO_CHAT, _NO_FAILURE))
+        if identity_provider:
+            checks.append(Check("issuer", "Identity provider", identity_provider.keys.fault, NO_SIGN_IN, _NO_FAILURE))
+        return checks
+
     server = ServerPorts(
         commands=commands,
         changes=changes,
         erasures=ErasureRecords(store, partitions, services.ports.people, receipts),
         integrity=integrity,
         grant_key=signatory.grant if signatory.grants else None,
+        check_endpoints=check_endpoints,
     )
-    model = HttpChatModel(settings.chat_url, settings.chat_key, settings.chat_wait)
     gateway = Gateway(
         services=services.with_server(server),
         settings=http,
@@ -63,7 +83,7 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
         clock=now,
         entropy=secrets.token_bytes,
         metrics=metrics,
-        issuer=issuer(settings),
+        issuer=identity_provider,
         redeem_link=Links(settings.data).take,
         chat=Chat(model, chat_metrics) if settings.chat_url else None,
     )

@@ -3,35 +3,39 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
+from mnemolog.service.checks import EDITED, KEYWORDS_ONLY, LAGGING, NO_ANSWERS, Check, check_search
 from mnemolog.service.use_case import UseCases
-
-WRITES = "writes"
-"""The name of the write check.
-
-Failing it does not make a server unready, since reads still work and all servers share the log.
-"""
 
 
 class Health(UseCases):
     """Readiness, lag and integrity checks."""
 
+    async def run_checks(self) -> Sequence[Check]:
+        """Return the state of every part that the server depends on."""
+        checks = [*await self.ports.ready()]
+        if not any(check.name == "search" for check in checks):
+            checks.append(await self._check_search(checks))
+        checks += await self.ports.server.check_endpoints()
+        if integrity := await self.describe_integrity():
+            checks.append(_check_integrity(integrity))
+        return checks
+
     async def find_faults(self) -> Mapping[str, str]:
-        """Return a reason for each component that is not ready, or an empty mapping."""
-        return await self.ports.ready()
+        """Return a reason for each part of the log, the views and the index that is failing."""
+        return collect_problems(await self.ports.ready(), "broken")
 
-    async def find_search_fault(self) -> str:
-        """Explain why searches can only use keywords, or return "". The server is still ready for other requests."""
-        return await self.ports.search.find_fault()
-
-    def explain_search_lag(self) -> str:
-        """Describe the lag of the search index, or return "" if there is none."""
-        return self.ports.search.explain_lag()
+    async def _check_search(self, others: Sequence[Check]) -> Check:
+        if failed := [check.label for check in others if check.problem and check.effect is NO_ANSWERS]:
+            return check_search(f"waiting for {failed[0]}", LAGGING)
+        if fault := await self.ports.search.find_fault():
+            return check_search(fault, KEYWORDS_ONLY)
+        return check_search(self.ports.search.explain_lag(), LAGGING)
 
     async def has_reached(self, position: Position, slot: int) -> bool:
         """Return whether the write that returned this position is visible to reads."""
@@ -56,6 +60,26 @@ class Health(UseCases):
             )
             report["advice"] = integrity.mend
         return report
+
+
+def _check_integrity(integrity: Json) -> Check:
+    problem = f"{integrity['differs']} {integrity['advice']}" if "differs" in integrity else ""
+    if_well = "the log and the views agree" if integrity["whole"] else "the first check is running"
+    return Check("integrity", "Integrity", problem, EDITED, if_well)
+
+
+def collect_problems(checks: Sequence[Check], status: str) -> dict[str, str]:
+    """Return the problems of the checks with this status, by key. If two checks share a key, the first one counts."""
+    problems: dict[str, str] = {}
+    for check in checks:
+        if check.status == status:
+            problems.setdefault(check.key or check.name, check.problem)
+    return problems
+
+
+def find_worst(checks: Sequence[Check]) -> Check | None:
+    """Return the check whose problem is the most severe, or None if all is well."""
+    return max((check for check in checks if check.problem), key=lambda check: check.effect.severity, default=None)
 
 
 def has_metrics_token(token: str, authorization: str) -> bool:

@@ -1,34 +1,22 @@
 """The console on Kafka, with four partitions and two gateways behind a load balancer."""
 
 import contextlib
-import io
-import json
 from urllib.parse import urlsplit
 
 import httpx
 import pytest
 
 from mnemolog import Memory
-from mnemolog.cli.main import main
 from tests.support.browser.house import wrote
 from tests.support.browser.tabs import visit
 from tests.support.path_names import repeat_name
 from tests.support.redis_servers import RedisServer
 from tests.support.system.balancer import start_balancer
-from tests.support.system.gateways import Workers, gateway, surround
+from tests.support.system.gateways import Workers, create_token, gateway
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 USERS = [f"user-{number}" for number in range(12)]
-
-
-def create_token(cluster, redis, tenant):
-    printed = io.StringIO()
-    with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(printed):
-        surround(patch, cluster, redis.url)
-        roles = ["--role=program", "--role=auditor", "--role=admin"]
-        assert main(["tokens", "create", "--tenant", tenant, *roles, "--json"]) == 0
-    return json.loads(printed.getvalue())["token"]
 
 
 def list_notes(tab):

@@ -349,22 +349,6 @@ def test_the_slider_keeps_a_short_runs_marks_apart_however_old_it_is(tab, memory
 # ---- System, and signing out
 
 
-@pytest.mark.parametrize(
-    ("health", "verdict"),
-    [
-        ({"behind": {"search": "1,388 changes behind"}}, "Searches may miss results"),
-        ({"reasons": {"writes": "the folder is not writable"}}, "Agents cannot write"),
-    ],
-)
-def test_system_shows_the_servers_words(tab, health, verdict):
-    report = json.dumps({"status": "ready", **health})
-    answer = f"String(url).endsWith('/health/ready') ? Response.json({report}) : real(url, options)"
-    tab.eval(f"{{ const real = fetch; window.fetch = async (url, options) => {answer}; }}")
-    visit(tab, "system")
-    tab.see(verdict)
-    tab.see(*next(iter(health.values())).values())
-
-
 def test_an_active_reader_of_the_log_is_not_idle(tab, house):
     visit(tab, "log")
     try:
@@ -402,6 +386,7 @@ def test_system_reports_an_embeddings_endpoint_that_fails_for_searches(browser, 
         memory.search("drinks", user="ann")
         tab.see("Searches are failing", 30)
         tab.see("status 500")
+        tab.see("still answer by keyword")
         working.set()
         tab.see("All is well", 60)
         tab.ask("Page.close")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import secrets
 import sqlite3
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -43,9 +43,6 @@ async def open_audit(
     target = deployment(settings)
     absent = NoIndex()  # a stub for the ports that audits don't use
 
-    async def ready() -> Mapping[str, str]:
-        return {}
-
     async with AsyncExitStack() as stack:
         store = None
         if indexed and settings.runtime == "embedded":
@@ -59,7 +56,6 @@ async def open_audit(
             propose=absent,
             search=absent,
             embedder=absent,
-            ready=ready,
             recorder=recorder,
             facts=FactIndex(store, target.partitions),
             prove_erasure=partial(prove_erasure, settings, target),

@@ -132,9 +132,6 @@ class _UseCasesHere:
     def __init__(self, settings: Settings, store: Store, propose: Propose, recorder: Recorder) -> None:
         from mnemolog.server.bootstrap import Backend, NoIndex, build_services
 
-        async def ready() -> Mapping[str, str]:
-            return {}
-
         no_index = NoIndex()
         backend = Backend(
             settings=settings,
@@ -143,7 +140,6 @@ class _UseCasesHere:
             propose=propose,
             search=no_index,
             embedder=no_index,
-            ready=ready,
             recorder=recorder,
         )
         self._services = build_services(backend)

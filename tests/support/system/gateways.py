@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
+import json
 import os
 import threading
 from collections.abc import Iterator
@@ -12,6 +14,7 @@ from typing import Self
 
 import pytest
 
+from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
 from mnemolog.process.server_process import ServerProcess
@@ -31,8 +34,8 @@ _TIMEOUT = 30.0
 class Workers:
     """A sequencer and a projector for each partition, on a loop in a thread."""
 
-    def __init__(self, cluster: Cluster, redis: str) -> None:
-        self._cluster, self._redis = cluster, redis
+    def __init__(self, cluster: Cluster, redis: str, rules: Rules | None = None) -> None:
+        self._cluster, self._redis, self._rules = cluster, redis, rules or Rules()
         self._projecting = threading.Event()
         self._projecting.set()
         self._resting: set[int] = set()
@@ -83,7 +86,9 @@ class Workers:
                 await one.close()
 
     async def _sequence(self, log: KafkaLog, partition: int) -> None:
-        sequencing = SequencerLoop(log, lambda: MemorySnapshot(bytes(32)), Rules(), partition, self._cluster.partitions)
+        sequencing = SequencerLoop(
+            log, lambda: MemorySnapshot(bytes(32)), self._rules, partition, self._cluster.partitions
+        )
         started = False
         while not self._stopping.is_set():
             try:
@@ -120,6 +125,16 @@ def gateway(folder: Path, cluster: Cluster, redis: str, *options: str, **more: s
     finally:
         code = process.stop()
         assert code == 0, (folder / "server.log").read_text()[-3_000:]
+
+
+def create_token(cluster, redis, tenant):
+    """Return a new token with every right in a tenant."""
+    printed = io.StringIO()
+    with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(printed):
+        surround(patch, cluster, redis.url)
+        roles = ["--role=program", "--role=auditor", "--role=admin"]
+        assert main(["tokens", "create", "--tenant", tenant, *roles, "--json"]) == 0
+    return json.loads(printed.getvalue())["token"]
 
 
 def surround(patch: pytest.MonkeyPatch, cluster: Cluster, redis: str, **more: str) -> None:

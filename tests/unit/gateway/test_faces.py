@@ -292,9 +292,14 @@ def test_no_query_and_no_header_causes_a_500(path: str, query: bytes, headers: l
 def test_the_readiness_check_lists_what_is_missing() -> None:
     server = Server()
     assert server.send("GET", "/health/live").json() == {"status": "live"}
-    assert server.send("GET", "/health/ready").json() == {"status": "ready"}
+    assert server.send("GET", "/health/ready").json() == {
+        "status": "ready",
+        "checks": [{"name": "search", "label": "Searches", "status": "well", "text": "working"}],
+    }
     server.world.lagging = "12 changes"
-    assert server.send("GET", "/health/ready").json() == {"status": "ready", "behind": {"search": "12 changes"}}
+    lagging = server.send("GET", "/health/ready").json()
+    assert (lagging["status"], lagging["behind"]) == ("ready", {"search": "12 changes"})
+    assert lagging["verdict"]["headline"] == "Searches may miss results"
     server.reasons = {"vectors": "the model is being loaded"}
     response = server.send("GET", "/health/ready")
     assert (response.status_code, response.json()["reasons"]) == (503, server.reasons)

@@ -111,12 +111,12 @@ export async function readPages(path, query = {}, onPage = () => true) {
   }
 }
 
-/** Return whether the server is ready, and when that was `checked`. This needs no credential. */
+/** Return the server's `checks` and its `verdict`, and when that was `checked`. This needs no credential. */
 export async function fetchHealth() {
   const screen = getScreenSignal();
   const signal = AbortSignal.any([screen, AbortSignal.timeout(HEALTH_TIMEOUT)]);
   const reading = fetch(new URL("../../health/ready", BASE), { cache: "no-store", signal }).then((response) => response.json());
   const health = await unlessAborted(reading, screen).catch(() => null);
-  const away = { status: "away", reasons: { server: "it does not answer" } };
-  return { ...(typeof health?.status === "string" ? health : away), checked: Date.now() };
+  const verdict = { status: "broken", headline: "The server does not answer", advice: "Check that it is running and reachable." };
+  return { ...(health?.checks ? health : { verdict, checks: [] }), checked: Date.now() };
 }

@@ -9,9 +9,8 @@ import { describeSweep } from "./erasures.js";
 
 const HEALTH_PAUSE = 3000;
 const OVERVIEW_PAUSE = 60_000;
-const LINES = { log: "Reads", writes: "Writes", search: "Searches", server: "The server" };
 const SIGNS = { well: ["✓", ""], watch: ["!", ".warn"], broken: ["×", ".bad"] };
-const KEPT = "Nothing that was written is lost.";
+const ALL_WELL = { status: "well", headline: "All is well", advice: "No action is needed." };
 
 export async function showSystem() {
   const verdict = h("div.verdict", { role: "status" });
@@ -21,7 +20,7 @@ export async function showSystem() {
   let health = await fetchHealth();
 
   function draw() {
-    const [status, headline, advice] = judge(health);
+    const { status, headline, advice } = health.verdict ?? ALL_WELL;
     // A screen reader announces each replacement of the verdict.
     if (!verdict.textContent.includes(headline))
       fill(
@@ -58,34 +57,13 @@ export async function showSystem() {
   if (hasRight("auditor")) followAmounts();
 }
 
-/** Return the status, the headline and the advice for a response of `/health/ready`. */
-function judge({ status, reasons = {}, behind = {}, integrity }) {
-  const failing = Object.keys(reasons);
-  if (reasons.server) return ["broken", "The server does not answer", "Check that it is running and reachable."];
-  if (status !== "ready" && failing.some((name) => !["search", "writes"].includes(name)))
-    return ["broken", "Agents get no answers", KEPT];
-  if (reasons.search && status === "ready" && !reasons.writes) return ["broken", "Searches are failing", KEPT];
-  if (reasons.search) return ["broken", reasons.writes ? "Agents cannot write or search" : "Agents cannot search", KEPT];
-  if (reasons.writes) return ["broken", "Agents cannot write", `Reads still work. ${KEPT}`];
-  if (integrity?.differs) return ["broken", "Data was edited outside the server", "What was edited is not shown to agents."];
-  if (failing.length || status !== "ready") return ["broken", "A part of the server is failing", KEPT];
-  if (Object.keys(behind).length) return ["watch", "Searches may miss results", KEPT];
-  return ["well", "All is well", "No action is needed."];
-}
-
-/** Return the status, name and text of each part. A server that is not ready reports only what fails. */
-function listChecks({ status, reasons = {}, behind = {}, integrity }) {
-  const known = status === "ready" ? ["log", "writes", "search"] : [];
-  const lines = [...new Set([...known, ...Object.keys(reasons), ...Object.keys(behind)])].map((name) => [
-    reasons[name] ? "broken" : behind[name] ? "watch" : "well",
-    LINES[name] ?? name,
-    reasons[name] ?? behind[name] ?? "working",
+/** Return the status, name and text of each part that the server has checked. */
+const listChecks = ({ checks, integrity }) =>
+  checks.map(({ name, label, status, text }) => [
+    status,
+    label,
+    name === "integrity" && status === "well" && integrity.whole ? `verified on ${formatMoment(integrity.whole)}` : text,
   ]);
-  if (integrity?.differs) lines.push(["broken", "Integrity", `${integrity.differs} ${integrity.advice}`]);
-  else if (integrity)
-    lines.push(["well", "Integrity", integrity.whole ? `verified on ${formatMoment(integrity.whole)}` : "the first check is running"]);
-  return lines;
-}
 
 async function loadAmounts() {
   const [{ counts, nextSweep }, { waiting }] = await Promise.all([
