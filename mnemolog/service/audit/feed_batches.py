@@ -217,7 +217,8 @@ class BatchReader:
                     change = _FoundChange(entry, owner, fact.payload, () if erases else own_rows)
                 # Hidden facts never match a type filter, since a match would leak their type.
                 has_type = typed is None or (owner is not None and fact.offset in typed)
-                if (has_type and change.fits(change_filter)) or (erases and self._is_follower):
+                removes = erases or (change_filter.all_deletions and change.entry.what.endswith("-deleted"))
+                if (has_type and change.fits(change_filter)) or (removes and self._is_follower):
                     yield LoggedItem(fact.offset, fact.time, change)
 
         return decode(), rows.count

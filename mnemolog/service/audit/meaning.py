@@ -66,7 +66,9 @@ def name_deletion_rows(headers: Mapping[str, str]) -> Sequence[str]:
     # A deleted event keeps its row until it is erased, so check that row.
     if item == "event":
         return [keys.event(tenant, own_id(stream), sequence_of(subject))]
-    return [keys.hidden_key(tenant, item, own_id(stream))] if item in {"session", "space"} else []
+    if item == "session":  # So does a session whose space was deleted.
+        return [keys.hidden_key(tenant, item, own_id(stream)), keys.session(tenant, own_id(stream))]
+    return [keys.hidden_key(tenant, item, own_id(stream))] if item == "space" else []
 
 
 def name_kinds(entry: HistoryEntry, payload: Payload | None) -> set[str]:

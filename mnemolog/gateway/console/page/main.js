@@ -4,7 +4,7 @@ import { showConversation } from "./conversations/conversation.js";
 import { showSession } from "./conversations/session.js";
 import { ApiError, request } from "./frame/api.js";
 import { closeDialog, openDialog } from "./frame/dialog.js";
-import { $, fill, h, userText } from "./frame/dom.js";
+import { $, fill, h, showToast, userText } from "./frame/dom.js";
 import { onErasure } from "./frame/feed.js";
 import { createForm, reloadPane } from "./frame/forms.js";
 import {
@@ -197,8 +197,12 @@ async function start(code) {
       await signIn(body);
       sessionChecked = 0;
     } catch (error) {
-      await requireSignIn(`${fault}: ${error.message}`);
-      return;
+      const message = `${fault}: ${error.message}`;
+      if (!(await request("session").catch(() => null))) {
+        await requireSignIn(message);
+        return;
+      }
+      showToast(`${message}. You are still signed in as before.`);
     }
   await showScreen();
 }

@@ -1,7 +1,7 @@
 /* One conversation, with a way to ask what each answer was given. */
 
 import { readPages } from "../frame/api.js";
-import { $, downloadJson, fill, h, keepPlace, userText } from "../frame/dom.js";
+import { $, downloadJson, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
 import { fetchLogCursor } from "../frame/feed.js";
 import { shorten } from "../frame/format.js";
 import { makeLink, mayChange, showPane, showPastBanner } from "../frame/frame.js";
@@ -42,7 +42,7 @@ export async function showConversation(user, agent, name) {
     h("button.link.small", { onclick: () => explain(message) }, "Why did it say that?");
   const renderTools = (message) => [
     renderWhy(message),
-    mayChange() && h("button.link.small.danger.erase", { onclick: () => eraseMessage(message) }, "Erase…"),
+    mayChange(agent) && h("button.link.small.danger.erase", { onclick: () => eraseMessage(message) }, "Erase…"),
   ];
   function draw() {
     showPastBanner();
@@ -62,6 +62,12 @@ export async function showConversation(user, agent, name) {
     Object.assign(talk, current, { owner: Object.assign(owner, current.owner) });
     drawLoaded();
   }
+  /** The page may be a few seconds old, and a file would keep what has been erased meanwhile. */
+  async function exportMessages() {
+    const current = await loadConversation(user, agent, name);
+    if (current) downloadJson("conversation.json", current.messages.map(toExported));
+    else showMissing();
+  }
   const title = h(
     "div.title",
     back,
@@ -72,9 +78,9 @@ export async function showConversation(user, agent, name) {
     h(
       "div.tools",
       renderTrialButton(owner, name),
-      mayChange() && h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
-      h("button.little", { onclick: () => downloadJson("conversation.json", talk.messages.map(toExported)) }, "Export"),
-      mayChange() &&
+      mayChange(agent) && h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
+      h("button.little", { onclick: () => exportMessages().catch((error) => showToast(error.message)) }, "Export"),
+      mayChange(agent) &&
         h("button.little.danger", { onclick: () => eraseConversation(owner, talk.summary) }, "Erase conversation…"),
     ),
   );

@@ -1,11 +1,11 @@
 /* A person's conversations and sessions, or the messages that a search finds. */
 
-import { request } from "../frame/api.js";
 import { h, renderRow, userText } from "../frame/dom.js";
 import { plural, shorten } from "../frame/format.js";
 import { createMoreButton, renderLater } from "../frame/forms.js";
 import { explainAuditor, formatShownTime, hasRight, makeLink, route } from "../frame/frame.js";
 import { fetchPerson } from "../people/owner.js";
+import { searchOwner } from "../people/search.js";
 import { linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
 const HITS = 30;
@@ -56,12 +56,9 @@ export function renderConversations(owner, conversations, redraw) {
   return rows.length ? h("ul.memories", rows) : h("p.empty", "No conversations.");
 }
 
-async function searchMessages({ user, agent, conversations }, query) {
-  const { items, missing } = await request("messages/search", {
-    method: "POST",
-    body: { user, agent, query, limit: HITS, until: formatShownTime() },
-  });
-  const titles = new Map(conversations.map((summary) => [summary.name, nameConversation(summary)]));
+async function searchMessages(owner, query) {
+  const { items, missing } = await searchOwner(owner, "messages", { limit: HITS, until: formatShownTime() });
+  const titles = new Map(owner.conversations.map((summary) => [summary.name, nameConversation(summary)]));
   const rows = items.map((hit) =>
     renderRow(
       hit.created,

@@ -2,7 +2,7 @@
 
 import { request } from "../frame/api.js";
 import { $, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
-import { fetchLogCursor, watchErasures } from "../frame/feed.js";
+import { fetchLogCursor, isRemoval, watchErasures } from "../frame/feed.js";
 import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
 import {
@@ -112,7 +112,9 @@ export async function showSession(_user, id) {
   fill($("main"), h("div.head.ruled.stays", heading, slider), area);
   drawLoaded();
   if (route.id !== null || shown.first !== null) reveal();
-  watchErasures(cursor, () => change(reloadWindow), { query: { stream: id } });
+  // A session also goes with its space, which is another stream.
+  const concerns = (entry) => entry.stream.endsWith(id.toLowerCase()) || (isRemoval(entry) && entry.stream.includes("/space/"));
+  watchErasures(cursor, () => change(reloadWindow), { query: { find: id }, isAffected: (entries) => entries.some(concerns) });
 }
 
 async function showMissing(id) {

@@ -6,15 +6,21 @@ import { getScreenSignal, unlessAborted, wait, waitUntilVisible } from "./scope.
 
 const PAUSE = 1000;
 const REFRESH_PAUSE = 200;
-const POLL_PAUSE = 10_000;
+const POLL_PAUSE = 5000;
 const erasures = new EventTarget();
 
 /** Return the place in the log where a feed begins. Call this before reading the data to show. */
 export const fetchLogCursor = async () =>
   hasRight("auditor") ? (await request("audit/changes", { query: { limit: 1 } })).latest : null;
 
+/** Return a value that changes with a user's data, or with anybody's. Call this before reading the data to show. */
+export const fetchVersion = async (user) => (await request("version", { query: { user } })).version;
+
+/** Return whether an entry erases something, or hides it until it is erased. */
+export const isRemoval = ({ took, meaning }) => Boolean(took) || meaning?.action === "deleted";
+
 /**
- * Follow the log from a place. An erasure passes every filter, and has an entry for each item that it erases.
+ * Follow the log from a place. A deletion passes every filter. So does an erasure, which has an entry for each item that it erases.
  * `onLost` gets the time since when the connection is lost, or null.
  */
 export async function followLog(after, query, onEntries, { onLost = () => {}, signal = getScreenSignal() } = {}) {
@@ -70,7 +76,7 @@ export async function followLog(after, query, onEntries, { onLost = () => {}, si
   }
 }
 
-/** Call `listener` whenever the screen has been refreshed because something was erased. */
+/** Call `listener` whenever the screen has been refreshed because its data was erased or changed. */
 export const onErasure = (listener, signal = getScreenSignal()) => erasures.addEventListener("erasure", listener, { signal });
 
 /** Return a function that asks for `reload` to be run. Runs never overlap, and a failed one is repeated. */
@@ -103,20 +109,21 @@ function createRefresher(reload) {
 }
 
 /**
- * Call `reload` when data on the screen may have been erased. `cursor` is from `fetchLogCursor`.
+ * Call `reload` when data on the screen may have been erased or changed. `cursor` is from `fetchLogCursor`.
  *
- * With the auditor right, `isAffected` is asked about each batch of entries that match `query` or are erasures. Without
- * that right there is no feed, so `hasChanged` is polled.
+ * With the auditor right, `isAffected` is asked about each batch of entries that match `query` or remove something.
+ * Without that right there is no feed, so the screen must pass `hasChanged`, which is polled.
  */
 export async function watchErasures(cursor, reload, { query = { what: "erased" }, isAffected, hasChanged } = {}) {
   const refresh = createRefresher(reload);
-  if (cursor !== null) {
-    followLog(cursor, query, (entries) => (isAffected?.(entries) ?? true) && refresh());
-    return;
+  if (cursor !== null) followLog(cursor, query, (entries) => (isAffected?.(entries) ?? true) && refresh());
+  if (!hasChanged) return;
+  async function check() {
+    if (!document.hidden && (await hasChanged().catch((error) => !isTransient(error)))) refresh();
   }
-  document.addEventListener("visibilitychange", () => document.hidden || refresh(), { signal: getScreenSignal() });
+  document.addEventListener("visibilitychange", check, { signal: getScreenSignal() });
   for (;;) {
     await wait(POLL_PAUSE);
-    if (!document.hidden && ((await hasChanged?.().catch((error) => !isTransient(error))) ?? true)) refresh();
+    await check();
   }
 }

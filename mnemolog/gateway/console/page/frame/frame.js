@@ -6,10 +6,12 @@ import { formatActor, formatTime } from "./format.js";
 export const route = { path: ["people"], at: null, q: "", min: 0, id: null };
 export const session = { rights: [], tenant: "", name: "" };
 export const hasRight = (right) => session.rights.includes(right);
-/** Whether the credential's limit lets it add data. */
-export const mayAdd = () => session.limit !== "reader";
-/** Whether the credential's limit lets it change, undo or erase data. */
-export const mayChange = () => !session.limit;
+/** A token may be bound to one agent. Data without an agent, such as a session, is shared by all of them. */
+const mayWriteAs = (agent) => !session.agent || session.agent === agent;
+/** Whether the credential lets it add data, by default as an agent of its choice. */
+export const mayAdd = (agent = session.agent) => session.limit !== "reader" && mayWriteAs(agent);
+/** Whether the credential lets it change, undo or erase an agent's data, or without one, any data. */
+export const mayChange = (agent) => !session.limit && mayWriteAs(agent);
 /** Whether this session may read the log and sessions, but not the screens of users. */
 export const isAuditorOnly = () => hasRight("auditor") && !hasRight("program") && !hasRight("person");
 /** What the frame's controls call: `show` loads the screen again, `step` moves in time, `out` signs out, `help` lists the keys. */

@@ -1,7 +1,8 @@
 /* Hidden data that will be erased, erasures with their progress, and the retention policy. */
 
 import { ignoreMissing, isTransient, request } from "../frame/api.js";
-import { $, downloadJson, fill, h, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
+import { $, downloadJson, fill, h, keepPlace, renderProperties, renderSection, showToast, userText } from "../frame/dom.js";
+import { fetchLogCursor, watchErasures } from "../frame/feed.js";
 import { describeCounts, formatActor, formatMoment, formatTime, plural } from "../frame/format.js";
 import { createMoreButton, createSearch, renderError } from "../frame/forms.js";
 import { explainAuditor, hasRight, route, showPane } from "../frame/frame.js";
@@ -36,12 +37,14 @@ export async function showErasures() {
     fill($("main"), h("div.empty", h("h1", "Erasures"), explainAuditor("This list")));
     return;
   }
+  const cursor = await fetchLogCursor();
   const [found, overview, policy] = await Promise.all([
     request("audit/erasures"),
     request("audit/overview"),
     request("v1/admin/retentionConfig"),
   ]);
   const list = h("div.goes");
+  const waiting = h("div", renderWaitingList(found));
   const restartDetails = createRestarter();
   const restartSearch = createRestarter();
   const checkedStates = new Map();
@@ -58,8 +61,20 @@ export async function showErasures() {
     row?.querySelector(".state").replaceChildren(text);
   }
   async function checkNewest(signal) {
-    for (const { id } of found.items.filter(({ state }) => state === "erased").slice(0, CHECKED_AT_ONCE))
+    const newest = found.items.filter(({ state }) => state === "erased").slice(0, CHECKED_AT_ONCE);
+    for (const { id } of newest.filter(({ id }) => !checkedStates.has(id)))
       await request(`audit/erasures/${id}`, { signal }).then(markState, () => {}); // A row that fails stays unchecked.
+  }
+
+  async function reload() {
+    const newest = await request("audit/erasures");
+    fill(waiting, renderWaitingList(newest));
+    const isLoaded = (one, n) => one.id === found.items[n]?.id && one.state === found.items[n].state;
+    if (newest.items.every(isLoaded)) return;
+    const ids = new Set(newest.items.map(({ id }) => id));
+    found.items = [...newest.items, ...found.items.filter(({ id }) => !ids.has(id))];
+    keepPlace(list, search);
+    await checkNewest(getScreenSignal());
   }
 
   async function loadOlder() {
@@ -104,7 +119,7 @@ export async function showErasures() {
       h(
         "section",
         h("h2", "Hidden, and not yet erased"),
-        found.waiting.length ? h("ul.checks", found.waiting.map(renderWaiting)) : h("p.quiet.small", "Nothing is waiting."),
+        waiting,
       ),
       h(
         "section",
@@ -118,7 +133,11 @@ export async function showErasures() {
   );
   search();
   checkNewest(getScreenSignal());
+  watchErasures(cursor, reload);
 }
+
+const renderWaitingList = ({ waiting }) =>
+  waiting.length ? h("ul.checks", waiting.map(renderWaiting)) : h("p.quiet.small", "Nothing is waiting.");
 
 function renderWaiting({ kind, count, since, ends }) {
   const begins = Date.parse(ends) < Date.now() ? "now" : `on ${formatTime(Date.parse(ends), "week")}`;

@@ -161,7 +161,7 @@ function linkToSession(entry, id) {
 
 function renderTools({ what, stream, time, actor, undo, invokerID: user, agentID: agent }) {
   const place = { at: Date.parse(time), id: what.startsWith("memory") ? stream.split("/").at(-1) : null };
-  const mayUndo = (agent || what === "event-appended") && actor && mayChange() && hasRight("program");
+  const mayUndo = (agent || what === "event-appended") && actor && mayChange(agent) && hasRight("program");
   const tools = [
     agent && h("a.button", { href: makeLink(["person", user, agent], place) }, "Memories at that time"),
     mayUndo && h("button", { onclick: () => undoWriter({ user, agent }, actor, time) }, "Undo…"),

@@ -2,9 +2,9 @@
 
 import { request } from "../frame/api.js";
 import { $, fill, h, keepPlace, userText } from "../frame/dom.js";
-import { followLog } from "../frame/feed.js";
+import { followLog, isRemoval } from "../frame/feed.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
-import { explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { dropQuery, explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
 import { createRestarter, wait } from "../frame/scope.js";
 import { createTable } from "../frame/table.js";
 import { KINDS, describeAction, nameKind, renderFactText, showFact } from "./facts.js";
@@ -41,14 +41,14 @@ const renderCells = (entry) => [
 ];
 
 /**
- * Return whether an entry gets a row. The server has applied the filter, except to the erasures in the feed. It also
+ * Return whether an entry gets a row. The server has applied the filter, except to the removals in the feed. It also
  * counts a withdrawn event as changed.
  */
 function matches(entry, kinds, text) {
   if (entry.meaning?.action === "bookkeeping") return false;
-  if ((entry.took || entry.undo) && kinds && !kinds.includes(nameKind(entry))) return false;
+  if ((isRemoval(entry) || entry.undo) && kinds && !kinds.includes(nameKind(entry))) return false;
   const names = [entry.stream, entry.subject, entry.actor, formatActor(entry.actor), entry.command];
-  return !entry.took || names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
+  return !isRemoval(entry) || names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
 }
 
 export async function showLog(kind = "") {
@@ -180,8 +180,17 @@ export async function showLog(kind = "") {
     if (lines.length < ENOUGH) loadOlder();
 
     function onEntries(entries) {
+      const hadMatches = rows.shown.length > 0;
       rows.addLive(entries);
       draw();
+      // If all that the filter found has been erased, the filter itself quotes erased text.
+      const quotesErasedText = query.find && hadMatches && !rows.shown.length && !rows.fresh.length;
+      if (quotesErasedText) {
+        filter.value = "";
+        dropQuery();
+      }
+      // Only the server knows which sessions were in a deleted space.
+      if (quotesErasedText || entries.some(({ what }) => what === "space-deleted")) changeFilter();
     }
     function onLost(since) {
       state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";

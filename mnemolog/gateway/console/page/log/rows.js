@@ -1,5 +1,7 @@
 /* The loaded entries of the log. Each fact is there once, and what is erased is removed without loading anything again. */
 
+import { isRemoval } from "../frame/feed.js";
+
 export const identifyEntry = ({ stream, version }) => `${stream}@${version}`;
 const identifyItem = ({ stream, subject }) => `${stream} ${subject}`;
 
@@ -16,6 +18,8 @@ export class Rows {
   #known = new Set();
   /** The last erasure or deletion of each item. A page of older entries may have been read before it. */
   #removals = new Map();
+  /** The deletion of a session also hides its events. */
+  #deletedSessions = new Map();
 
   constructor(isWanted) {
     this.isWanted = isWanted;
@@ -28,9 +32,10 @@ export class Rows {
   /** Add entries from the feed, which are oldest first. */
   addLive(entries) {
     this.fresh = [...this.#selectNew(entries).reverse(), ...this.fresh];
-    const removals = entries.filter(({ took, meaning }) => took || meaning?.action === "deleted");
+    const removals = entries.filter(isRemoval);
     if (!removals.length) return;
     for (const entry of removals) this.#removals.set(identifyItem(entry), entry);
+    for (const entry of removals) if (entry.what === "session-deleted") this.#deletedSessions.set(entry.stream, entry);
     this.fresh = this.#applyRemovals(this.fresh);
     this.shown = this.#applyRemovals(this.shown);
   }
@@ -49,7 +54,7 @@ export class Rows {
 
   #applyRemovals(entries) {
     return entries.flatMap((entry) => {
-      const removal = this.#removals.get(identifyItem(entry));
+      const removal = this.#removals.get(identifyItem(entry)) ?? this.#deletedSessions.get(entry.stream);
       if (!removal || entry.took || entry.version >= removal.version) return [entry];
       if (removal.took) return [];
       return [entry.meaning?.action === "hidden" ? entry : hide(entry, removal.meaning.item)];

@@ -35,12 +35,17 @@ async function loadDetails(owner, id) {
   ]);
   const { memory, model, sources, replaced, successor } = origin;
   const { user, agent } = memory;
+  // Anybody can edit an address, and the memory must not appear under another user's or agent's name.
+  if (user !== owner.user || agent !== owner.agent) {
+    location.replace(linkToMemory(memory));
+    return null;
+  }
   const renderOther = (other) => h("li.hit", h("a", { href: linkToMemory(other) }, userText(shorten(other.text))));
   const erased = memory.sources.length - sources.length;
   return [
     memory.retired && h("p.note.then", `Agents no longer get this memory: it is ${RETIRED[memory.retired]}.`),
     h("p.full", userText(memory.text)),
-    mayChange() && renderTools(origin),
+    mayChange(agent) && renderTools(origin),
     renderSection("Learned from", [
       ...sources.map((source) => renderQuote(source)),
       erased > 0 && h("li.hit.quiet", `${plural(erased, "message")}, erased since`),
@@ -51,7 +56,7 @@ async function loadDetails(owner, id) {
     h(
       "ol.story",
       history.items
-        .map((version, n) => renderVersion({ ...owner, user, agent }, memory.id, version, history.items[n - 1]))
+        .map((version, n) => renderVersion(owner, memory.id, version, history.items[n - 1]))
         .reverse(),
     ),
     renderSection("Answers that were given it", answers.length ? answers : [h("li.quiet.small", "None recorded.")]),
@@ -120,7 +125,7 @@ function renderVersion(owner, id, version, previous) {
     );
   const actions =
     actor &&
-    mayChange() &&
+    mayChange(owner.agent) &&
     h(
       "div.who",
       renderUndoVersion(owner, id, version),

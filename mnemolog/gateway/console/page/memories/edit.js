@@ -3,6 +3,7 @@
 import { makeIdempotencyKey, request } from "../frame/api.js";
 import { openDialog } from "../frame/dialog.js";
 import { h, showToast, userText } from "../frame/dom.js";
+import { onErasure } from "../frame/feed.js";
 import { shorten } from "../frame/format.js";
 import { createForm, renderField } from "../frame/forms.js";
 import { hooks, session } from "../frame/frame.js";
@@ -24,7 +25,7 @@ function showSaved(memory, message, dialog = null) {
   hooks.show();
 }
 
-export function addMemory({ user = session.user, agent = "assistant" } = {}) {
+export function addMemory({ user = session.user, agent = session.agent ?? "assistant" } = {}) {
   const fields = {
     user: h("input", { type: "text", required: true }),
     agent: h("input", { type: "text", required: true, value: agent }),
@@ -90,6 +91,12 @@ export function correctMemory(memory) {
       else showSaved(await save(), "Memory corrected", dialog);
     }),
   );
+  function closeIfErased({ status }) {
+    if (status !== 404) return;
+    dialog.end();
+    showToast("This memory has been erased meanwhile.");
+  }
+  onErasure(() => request(`${path}/origin`, { signal: dialog.signal }).catch(closeIfErased), dialog.signal);
 }
 
 export async function toggleRetired({ id, retired, version }) {

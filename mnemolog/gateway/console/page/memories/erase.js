@@ -6,7 +6,7 @@ import { openDialog, showResult } from "../frame/dialog.js";
 import { h, userText } from "../frame/dom.js";
 import { describeCounts, shorten } from "../frame/format.js";
 import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
-import { closePane, hasRight } from "../frame/frame.js";
+import { closePane, hasRight, session } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
 import { renderHoldReasons } from "../people/holds.js";
 import { Choices, countItems, listAll, listUnlisted, renderGroup, renderItems, requestPlan } from "./choices.js";
@@ -153,7 +153,7 @@ export function eraseConversation({ user, agent }, { name, title }) {
 export function forgetMatches({ user, agent }) {
   const text = h("input", { type: "text", dir: "auto", autocomplete: "off", spellcheck: "false" });
   const where = createConditionField('{"topic": "billing"}');
-  const scope = h("select", h("option", "All agents"), h("option", agent));
+  const scope = h("select", h("option", { disabled: Boolean(session.agent) }, "All agents"), h("option", agent));
   const content = [
     h("h2", "Forget one thing about ", userText(user)),
     renderField("Memories, messages and events that contain this text", text),

@@ -1,6 +1,7 @@
 /* An owner is a person as one agent knows them. The present comes from the views, earlier states from the log. */
 
 import { ignoreMissing, readPages, request } from "../frame/api.js";
+import { fetchVersion } from "../frame/feed.js";
 import { hasRight, route } from "../frame/frame.js";
 
 export const personPath = (user) => `people/${encodeURIComponent(user)}`;
@@ -12,6 +13,7 @@ export const fetchPerson = (user, after = null) =>
 
 /** Load an owner's present state; null if the person is unknown. The default agent is the one with the most data. */
 export async function loadOwner(user, agent) {
+  const version = hasRight("auditor") ? null : await fetchVersion(user).catch(ignoreMissing); // Auditors have a feed.
   const person = await fetchPerson(user).catch(ignoreMissing);
   if (!person) return null;
   agent ||= person.agents.toSorted((a, b) => b.memories + b.messages - a.memories - a.messages)[0]?.agent;
@@ -21,7 +23,7 @@ export async function loadOwner(user, agent) {
     read("memories", { retired: true }),
     read("conversations"),
   ]);
-  return { user, agent, person, memories, retired, conversations, entries: [], hasHistory: false, erasedNearby: 0 };
+  return { user, agent, version, person, memories, retired, conversations, entries: [], hasHistory: false, erasedNearby: 0 };
 }
 
 /** Add an owner's entries of the log, which only auditors may read. */

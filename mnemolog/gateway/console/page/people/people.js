@@ -2,13 +2,15 @@
 
 import { readPages, request } from "../frame/api.js";
 import { $, h, renderTime, userText } from "../frame/dom.js";
-import { fetchLogCursor, watchErasures } from "../frame/feed.js";
+import { fetchLogCursor, fetchVersion, watchErasures } from "../frame/feed.js";
 import { normalizeName, plural } from "../frame/format.js";
-import { hasRight, mayAdd, navigate, route, saveRoute, session } from "../frame/frame.js";
+import { dropQuery, hasRight, mayAdd, navigate, route, saveRoute, session } from "../frame/frame.js";
 import { createTable } from "../frame/table.js";
 import { addMemory } from "../memories/edit.js";
 
 const NEWEST = 200;
+/** How far the list was scrolled when it was left, and with which filter. */
+let left = { top: 0, q: "" };
 
 /* When something of each person changed last, from the end of the log; who had no change there comes after them, by name. */
 async function loadLastChanges() {
@@ -27,6 +29,8 @@ export async function showPeople() {
   let rows = [],
     more = true,
     first;
+  let version = await fetchVersion();
+  let pendingTop = left.q === route.q ? left.top : 0;
   const cursor = await fetchLogCursor(),
     count = h("span.sub.small", { role: "status" });
   const figure = (n) => h("span.right.num.opt", n ? n.toLocaleString("en") : "–");
@@ -56,6 +60,9 @@ export async function showPeople() {
       ].filter(Boolean),
     (one) => navigate(["person", one.user], { at: null }),
   );
+  table.body.addEventListener("scroll", () => {
+    if (table.body.isConnected) left = { top: table.body.scrollTop, q: filter.value };
+  });
   const filter = h("input.wide", {
     type: "search",
     id: "filter",
@@ -119,11 +126,25 @@ export async function showPeople() {
     else {
       if (!table.whole.isConnected) $("main").replaceChildren(...page);
       narrow();
+      // A later page may be needed to reach the place.
+      if (pendingTop) table.body.scrollTop = pendingTop;
+      if (!more || table.body.scrollTop >= Math.floor(pendingTop)) pendingTop = 0;
     }
     return true;
   }
+  async function reload() {
+    const current = await fetchVersion();
+    const items = await readPages("people");
+    version = current;
+    // The filter would keep the name of an erased user on the screen and in the address.
+    if (findUsers(rows, filter.value).length && !findUsers(items, filter.value).length) {
+      filter.value = "";
+      dropQuery();
+    }
+    showItems(items, false);
+  }
   await readPages("people", {}, showItems);
-  watchErasures(cursor, async () => showItems(await readPages("people"), false));
+  watchErasures(cursor, reload, { hasChanged: async () => (await fetchVersion()) !== version });
 }
 
 /** Return the users whose name contains a text. The exact name comes first, then names that differ only in spelling or case. */

@@ -6,10 +6,11 @@ import { request } from "../frame/api.js";
 import { $, downloadJson, fill, h, keepPlace, renderRow, showToast, userText } from "../frame/dom.js";
 import { fetchLogCursor } from "../frame/feed.js";
 import { formatActor, formatMoment, plural, shorten } from "../frame/format.js";
-import { createSearch } from "../frame/forms.js";
+import { clearSearch, createSearch } from "../frame/forms.js";
 import {
   explainAuditor,
   hasRight,
+  hooks,
   makeLink,
   mayAdd,
   mayChange,
@@ -27,6 +28,7 @@ import { renderMemories, renderRetired } from "../memories/list.js";
 import { undoAboutUser } from "../memories/undo.js";
 import { erasePerson } from "./erase.js";
 import { loadHistory, loadOwner, loadReads, personPath, selectEntries, selectState } from "./owner.js";
+import { confirmHits } from "./search.js";
 import { showUnknownPerson, watchOwner } from "./watching.js";
 
 const READS = { search: "search", audit: "inspection", list: "listing", read: "read", count: "count" };
@@ -43,7 +45,8 @@ export async function showPerson(user, agent, requestedTab) {
   const tabBar = h("nav.tabs", { "aria-label": "About this user" });
   const area = h("div");
   const hold = h("div");
-  const title = renderTitle(owner, watchOwner(owner, cursor, reload));
+  const news = watchOwner(owner, cursor, reload);
+  let title = renderTitle(owner, news);
   const isMemory = (entry) => entry.what.startsWith("memory");
   let reads = [];
   let loading = null;
@@ -51,13 +54,16 @@ export async function showPerson(user, agent, requestedTab) {
   async function reload() {
     await loading; // The first history could otherwise arrive later, and bring back what was erased.
     const current = await loadOwner(user, owner.agent);
-    if (!current) {
-      showUnknownPerson(user);
+    if (!current || current.agent !== owner.agent) {
+      hooks.show();
       return;
     }
     if (hasRight("auditor")) [reads] = await Promise.all([loadReads(current), loadHistory(current)]);
+    const quotesErasedText = await confirmHits(owner, current);
+    const hasOtherAgents = JSON.stringify(listAgents(current)) !== JSON.stringify(listAgents(owner));
     Object.assign(owner, current);
-    if (!area.isConnected) return;
+    if (hasOtherAgents) title.replaceWith((title = renderTitle(owner, news)));
+    if (quotesErasedText) clearSearch();
     if (hasRight("auditor")) showSlider(time, owner.entries, draw, isMemory);
     keepPlace(area, draw);
   }
@@ -108,13 +114,18 @@ export async function showPerson(user, agent, requestedTab) {
     showPastBanner();
   }
 
+  function searchAgain() {
+    owner.search = null;
+    draw();
+  }
+
   if (!owner.agent) {
     fill($("main"), h("div.head", title, hold), area);
     draw();
     return;
   }
   const search = { memories: "Search memories", talks: "Search messages" }[tab];
-  fill($("main"), h("div.head", title, hold, time, tabBar), search && h("div.head.ask", createSearch(search, draw)), area);
+  fill($("main"), h("div.head", title, hold, time, tabBar), search && h("div.head.ask", createSearch(search, searchAgain)), area);
   if (hasRight("auditor")) {
     fill(time, h("progress.thin", { "aria-label": "Reading the log" }));
     if (route.at === null && !route.q) draw(); // a long history takes a while
@@ -132,9 +143,11 @@ function chooseTab({ memories, retired, conversations }) {
   return hasOnlyMessages && !route.id ? "talks" : "memories";
 }
 
+const listAgents = ({ person, agent }) => [...new Set([...person.agents.map((one) => one.agent), agent])];
+
 function renderTitle(owner, news) {
-  const { user, agent, person } = owner;
-  const agents = [...new Set([...person.agents.map((one) => one.agent), agent])];
+  const { user, agent } = owner;
+  const agents = listAgents(owner);
   const options = agents.map((name) => h("option", { selected: name === agent }, name));
   const onchange = (event) => navigate(["person", user, agents[event.target.selectedIndex], ...route.path.slice(3)]);
   const undo = () => undoAboutUser(owner).catch((error) => showToast(error.message));
@@ -153,9 +166,9 @@ function renderTitle(owner, news) {
     h(
       "div.tools",
       agent && renderTrialButton(owner),
-      mayAdd() && h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
-      mayChange() && hasRight("auditor") && h("button.little", { onclick: undo }, "Undo…"),
-      mayChange() && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
+      mayAdd(agent) && h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
+      mayChange(agent) && hasRight("auditor") && h("button.little", { onclick: undo }, "Undo…"),
+      mayChange(agent) && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),
       h("button.little", { onclick: exportPerson }, "Export"),
       mayChange() && hasRight("program") && h("button.little.danger", { onclick: () => erasePerson(user) }, "Erase…"),
     ),

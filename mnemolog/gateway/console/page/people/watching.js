@@ -1,13 +1,18 @@
-/* While a person is shown: offer to load changes, and remove whatever is erased. */
+/* While a person is shown: offer to load additions, and show every other change at once. */
 
+import { ignoreMissing } from "../frame/api.js";
 import { $, fill, h, userText } from "../frame/dom.js";
-import { watchErasures } from "../frame/feed.js";
+import { fetchVersion, isRemoval, watchErasures } from "../frame/feed.js";
 import { plural } from "../frame/format.js";
-import { hooks, makeLink, showPane } from "../frame/frame.js";
+import { dropQuery, hooks, makeLink, showPane } from "../frame/frame.js";
 import { fetchPerson } from "./owner.js";
 
-/** Show that there is no data about a person. */
+/** These changes leave what is shown true. Loading them unasked would move the rows under the pointer. */
+const ADDITIONS = ["memory-added", "message-added", "message-read"];
+
+/** Show that there is no data about a person, until there is. */
 export function showUnknownPerson(name) {
+  dropQuery();
   showPane(null);
   $("main").replaceChildren(
     h("div.head", h("h1", userText(name))),
@@ -22,12 +27,14 @@ export function showUnknownPerson(name) {
       h("a.button", { href: makeLink(["people"], { at: null }) }, "All users"),
     ),
   );
+  watchErasures(null, hooks.show, { hasChanged: () => fetchPerson(name).catch(ignoreMissing) });
 }
 
 const toId = (stream) => stream.split("/").at(-1);
-const summarize = ({ agents, spaces }) => JSON.stringify([agents, spaces]);
+/** The pane may quote other owners, such as a shared memory. Each quotation links to its source. */
+const isInPane = ({ subject }) => [...$("pane").querySelectorAll("a")].some(({ hash }) => hash.includes(`id=${toId(subject)}`));
 
-/** Watch an owner from a place in the log, and call `reload` after an erasure. Return the element that shows changes. */
+/** Watch an owner from a place in the log, and call `reload` after a change. Return the element that shows additions. */
 export function watchOwner(owner, cursor, reload) {
   const note = h("span", { role: "status" });
   const changedIds = new Set();
@@ -36,16 +43,24 @@ export function watchOwner(owner, cursor, reload) {
   function isAffected(entries) {
     const own = entries.filter(({ invokerID }) => invokerID === owner.user);
     for (const { stream } of own) changedIds.add(toId(stream));
-    count += own.filter(({ agentID }) => agentID === owner.agent).length;
+    const isOfOtherAgent = ({ agentID }) => agentID !== owner.agent && owner.person.agents.some(({ agent }) => agent === agentID);
+    const shown = own.filter((entry) => !isOfOtherAgent(entry));
+    if (shown.some(({ what, agentID }) => what === "person-held" || (agentID === owner.agent && !ADDITIONS.includes(what)))) return true;
+    count += shown.length;
     if (count) fill(note, h("button.little.main", { onclick: () => hooks.show() }, `Show ${plural(count, "new change")}`));
 
-    const erasures = entries.filter(({ took }) => took);
-    if (!erasures.length) return false;
+    const removals = entries.filter(isRemoval);
+    if (!removals.length) return false;
     if (!owner.hasHistory) return true; // Only the history has the ids of conversations.
     const { sessions, spaces } = owner.person;
-    const ids = new Set([...[...sessions, ...spaces].map(({ id }) => id), ...owner.entries.map(({ stream }) => toId(stream))]);
+    const ids = new Set([
+      ...sessions.flatMap(({ id, space }) => [id, space]),
+      ...spaces.map(({ id }) => id),
+      ...owner.entries.map(({ stream }) => toId(stream)),
+      ...changedIds,
+    ]);
     // An erasure names no user, and the end of a user's erasure or hold has an id of its own.
-    return erasures.some(({ stream }) => ids.has(toId(stream)) || changedIds.has(toId(stream)) || stream.includes("/person/"));
+    return removals.some((entry) => ids.has(toId(entry.stream)) || entry.stream.includes("/person/") || isInPane(entry));
   }
 
   async function reloadAll() {
@@ -54,7 +69,7 @@ export function watchOwner(owner, cursor, reload) {
     count -= counted;
     if (!count) fill(note);
   }
-  const hasChanged = async () => summarize(await fetchPerson(owner.user)) !== summarize(owner.person);
+  const hasChanged = cursor === null && (async () => (await fetchVersion(owner.user)) !== owner.version);
   watchErasures(cursor, reloadAll, { query: { find: owner.user.trim().slice(0, 200) }, isAffected, hasChanged });
   return note;
 }
