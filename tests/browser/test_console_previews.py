@@ -164,6 +164,15 @@ def test_only_the_user_ends_an_undo_at_its_first_preview(tab, memory):
     assert [message.withdrawn for message in talk.messages()] == [True, False, False]
 
 
+def test_undoing_an_author_covers_all_agents_unless_one_is_chosen(tab, memory):
+    for agent in ("sales", "support"):
+        memory.add("Likes tea.", user="agents", agent=agent)
+    visit(tab, "person/agents/sales")
+    tab.click("Undo…")
+    tab.click("Preview")
+    tab.see("Memories to retire: 2")
+
+
 def test_a_reversal_from_one_memory_covers_every_user_of_the_undo(tab, house, memory):
     with Memory(house.server.url, token=house.token("program", "auditor", name="two-users")) as bad:
         entries = [bad.add("Likes tea.", user=user) for user in ("left", "right")]

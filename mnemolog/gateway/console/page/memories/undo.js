@@ -8,7 +8,7 @@ import { renderDiff } from "../frame/diff.js";
 import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatLocal, formatMoment, plural, shorten } from "../frame/format.js";
 import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
-import { hasRight } from "../frame/frame.js";
+import { hasRight, session } from "../frame/frame.js";
 import { renderChoice, renderUser } from "./echoes.js";
 import { RETIRED, SHARED } from "./labels.js";
 
@@ -69,8 +69,9 @@ export function undoWriter({ user, agent, person, entries = [] }, writer = null,
     actors.map((actor) => h("option", { value: actor }, formatActor(actor, person))),
     h("option", { value: "" }, "Any author"),
   );
-  const scopes = [[`${user}, all agents`, { user }]];
-  if (agent) scopes.unshift([`${user}, agent ${agent}`, { user, agent }]);
+  // The page's agent is not the default, because the author's other writes would silently stay.
+  const scopes = session.agent && agent ? [] : [[`${user}, all agents`, { user }]];
+  if (agent) scopes.push([`${user}, agent ${agent}`, { user, agent }]);
   if (hasRight("program") && hasRight("auditor")) scopes.push(["Everybody", {}]);
   const scope = h(
     "select",
