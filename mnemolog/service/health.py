@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 from collections.abc import Mapping, Sequence
 
@@ -18,10 +19,12 @@ class Health(UseCases):
 
     async def run_checks(self) -> Sequence[Check]:
         """Return the state of every part that the server depends on."""
-        checks = [*await self.ports.ready()]
+        # Run them together, so that a silent Redis costs the probe only one timeout.
+        stores, endpoints = await asyncio.gather(self.ports.ready(), self.ports.server.check_endpoints())
+        checks = [*stores]
         if not any(check.name == "search" for check in checks):
             checks.append(await self._check_search(checks))
-        checks += await self.ports.server.check_endpoints()
+        checks += endpoints
         if integrity := await self.describe_integrity():
             checks.append(_check_integrity(integrity))
         return checks
