@@ -47,9 +47,10 @@ try:
     # `PyOS_setsig` changes the signal's action in the operating system, but not the handler that Python has recorded.
     # Unlike `signal.signal`, it works from any thread.
     _set_action: Any = PYFUNCTYPE(c_void_p, c_int, c_void_p)(("PyOS_setsig", pythonapi))
+    _get_action: Any = PYFUNCTYPE(c_void_p, c_int)(("PyOS_getsig", pythonapi))
 except (ImportError, AttributeError):
     # Python was built without libffi, so our signal handler has to stay active all the time.
-    _set_action = None
+    _set_action = _get_action = None
 
 
 class Work(Protocol):
@@ -77,7 +78,7 @@ class _Process:
 
     def __init__(self) -> None:
         self.work: Work | None = None
-        # The address of Python's C-level signal handler. It is saved here while SIGTERM has its default action.
+        # The address of Python's C-level signal handler, which replaces the default action when the handler wakes.
         self.dormant_action: int | None = None
         self.wakeup: int | None = None  # The descriptor that we passed to `signal.set_wakeup_fd`.
         self.has_set_handler = False  # Whether the program has since set its own SIGTERM handler.
@@ -125,7 +126,8 @@ def install() -> None:
     os.register_at_fork(before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_child)
     _signal.signal, _signal.getsignal = _replace_default, _hide_handler
     for number in _SIGNALS:
-        if _get_handler(number) == signal.SIG_DFL:
+        # Python also reports `SIG_DFL` if a C library such as `faulthandler` has set a handler, so ask the system too.
+        if _get_handler(number) == signal.SIG_DFL and not (_get_action and _get_action(number)):
             # Setting a handler raises ValueError outside the main thread.
             with suppress(ValueError):
                 _replace_default(number, _signal.SIG_DFL)
@@ -211,7 +213,8 @@ def _replace_default(number: int, handler: Any, /) -> Any:
     is_default = number in _SIGNALS and handler == signal.SIG_DFL
     _process.has_set_handler |= number == signal.SIGTERM and not is_default
     previous = _set_handler(number, _on_sigterm if is_default else handler)
-    if is_default:
+    if is_default and _get_action:
+        _process.dormant_action = _get_action(number)
         _rest_handler()
     return _signal.SIG_DFL if previous is _on_sigterm else previous
 
@@ -220,7 +223,8 @@ def _rest_handler() -> None:
     is_unneeded = _process.work is None
     if _set_action and is_unneeded:
         for number in _list_handled():
-            _process.dormant_action = _set_action(number, None) or _process.dormant_action
+            if _get_action(number) == _process.dormant_action:  # Keep a handler that a C library has set since.
+                _set_action(number, None)
         # If another thread has published since the check above, the signal handler is needed after all.
         if _process.work is not None:
             _wake_handler()

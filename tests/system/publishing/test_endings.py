@@ -2,6 +2,8 @@
 
 import asyncio
 import re
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -118,3 +120,23 @@ def test_on_kafka_closing_without_a_router_logs_that_outcomes_are_missing(kafka,
         with Publisher(cluster.servers, topic_prefix=cluster.prefix, confirm=confirm, **NAMES) as publisher:
             publisher.publish(SessionEvent(user="ann", session="order", type="paid"))
         assert ("1 published command has no outcome yet" in caplog.text) == confirm
+
+
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "register(); import mnemolog",
+        "import mnemolog; register(); os.fork() and os._exit(os.wait()[1])",
+        "import mnemolog; register(); signal.signal(other, signal.SIG_DFL)",
+    ],
+)
+def test_a_handler_that_was_set_in_c_is_kept(name, steps):
+    """Python does not know of such a handler, and reports `SIG_DFL`."""
+    program = (
+        f"import faulthandler, os, signal; number = signal.{name}; other = signal.SIGTERM + signal.SIGHUP - number\n"
+        "signal.signal(number, signal.SIG_DFL); register = lambda: faulthandler.register(number)\n"
+        f"{steps}\nsignal.raise_signal(number); print('alive')"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout) == (0, "alive\n")
