@@ -51,8 +51,9 @@ def deployment(monkeypatch):
     return Settings(**values)
 
 
-def test_a_command_without_a_tenant_lists_them_all(deployment, capsys):
-    assert main(["people", "list"]) == 2
+@pytest.mark.parametrize("command", ["people list", "audit replay --user ann", "audit show --user ann --agent a"])
+def test_a_command_without_a_tenant_lists_them_all(deployment, capsys, command):
+    assert main(command.split()) == 2
     assert f"specify the tenant with --tenant: {LISTED}\n" in capsys.readouterr().err
 
 
