@@ -15,6 +15,9 @@ from mnemolog.service.context import Context
 from mnemolog.service.corrections.phrases import Phrase
 from mnemolog.service.ports import Ports
 
+_BUFFER_SECONDS = 8.0
+"""How long to wait for other gateways to write their buffered searches, which they do every five seconds."""
+
 
 async def warn_about_search_texts(ports: Ports, ctx: Context, user: str, text: str) -> list[str]:
     """Return a warning if the user's recorded searches contain a text.
@@ -37,6 +40,17 @@ async def erase_search_texts(ports: Ports, ctx: Context, user: str, containing: 
     if ports.recorder is not None:
         await asyncio.to_thread(ports.recorder.forget_queries, selection, drop)
     await ports.use_usage_log(lambda usage: usage.redact(drop, selection))
+
+
+async def erase_late_search_texts(ports: Ports, ctx: Context, user: str, containing: str) -> None:
+    """On Kafka, wait until the other gateways have written their buffered searches, and erase the matches again.
+
+    The retention worker repeats other erasures of search texts, but it cannot repeat this one, as no fact has the text.
+    """
+    is_kafka = ports.inbox is not None
+    if is_kafka and ports.search_texts:
+        await asyncio.sleep(_BUFFER_SECONDS)
+        await erase_search_texts(ports, ctx, user, containing)
 
 
 def _select(ctx: Context, user: str) -> UsageFilter:

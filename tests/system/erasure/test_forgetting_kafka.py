@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -27,8 +28,8 @@ NAME = "an-invoker-who-leaves"
 class Whole:
     """One worker with every role, and one gateway without authentication."""
 
-    def __init__(self, kafka: Kafka, redis: RedisServer, folder: Path) -> None:
-        deployment = Deployment(kafka, redis, folder, (), redis_rewrite="1", grace_days="0")
+    def __init__(self, kafka: Kafka, redis: RedisServer, folder: Path, **settings: str) -> None:
+        deployment = Deployment(kafka, redis, folder, (), redis_rewrite="1", grace_days="0", **settings)
         self.redis = redis
         self.environment = deployment.environment
         self.worker = Node("all", folder / "worker", self.environment)
@@ -98,3 +99,20 @@ def test_guarantee_7_an_erased_owner_is_removed_from_redis_its_files_and_the_usa
     assert told["facts"]["seconds"] >= 0
     assert told["commands"]["count"] >= 3
     assert set(told) == {"facts", "commands"}
+
+
+def test_guarantee_7_a_plan_erases_a_search_that_another_gateway_has_not_written_yet(kafka, redis, tmp_path):
+    with ExitStack() as stack:
+        whole = Whole(kafka, redis, tmp_path, usage="queries")
+        stack.callback(whole.stop)
+        other = ServerProcess(tmp_path / "other", "--no-auth", environment=whole.environment)
+        stack.callback(other.stop)
+        search_url = f"{other.wait_ready(TIMEOUT).url}/memories/search"
+        memory = whole("POST", "/memories", {"user": "ann", "text": TEXT})
+
+        for query in ("the red button", TEXT):
+            httpx.post(search_url, json={"user": "ann", "query": query}, trust_env=False, timeout=60).raise_for_status()
+        whole("POST", "/forget", {"user": "ann", "ids": [memory["id"]], "containing": "seventeen"})
+
+        until(lambda: "the red button" in json.dumps(whole("GET", "/audit/usage")))
+        assert "seventeen" not in json.dumps(whole("GET", "/audit/usage"))
