@@ -74,3 +74,8 @@ def test_an_ordinary_message_uses_the_fast_path(monkeypatch: pytest.MonkeyPatch)
 def test_an_integer_with_too_many_digits_is_rejected() -> None:
     with pytest.raises(ValueError, match="digits"):
         dumps_parsed({"count": 10**5_000})
+
+
+def test_a_subclass_of_str_outside_the_members_is_encoded():
+    tenant = type("Name", (str,), {})("acme")
+    assert dumps_with_members({"tenant": tenant, "part": {}}, [{}]) == b'{"tenant":"acme","part":{}}'
