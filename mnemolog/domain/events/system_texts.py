@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import isfinite
 from typing import Any
 
 from mnemolog.domain.chat.model_apis.results import fit_result, format_result, measure_json
@@ -39,14 +40,17 @@ def prepare_system(sent: Sequence[Json], parts: Sequence[Part]) -> list[Json]:
 
 
 def _clean(value: Any, depth: int = 0) -> Any:
-    """Remove recalled context from all strings in a value, and convert anything at `_MAX_DEPTH` to text."""
-    if isinstance(value, dict | list) and depth >= _MAX_DEPTH:
-        value = format_result(value)
-    if isinstance(value, dict):
-        return {name: _clean(member, depth + 1) for name, member in value.items()}
-    if isinstance(value, list):
+    """Remove recalled context and lone surrogates from all strings in a value.
+
+    Anything that JSON cannot represent, such as NaN, is converted to text. So is anything at `_MAX_DEPTH`.
+    """
+    if isinstance(value, dict) and depth < _MAX_DEPTH:
+        return {fit_result(str(name)): _clean(member, depth + 1) for name, member in value.items()}
+    if isinstance(value, list | tuple) and depth < _MAX_DEPTH:
         return [_clean(member, depth + 1) for member in value]
-    return strip_recalled(value) if isinstance(value, str) else value
+    if value is None or isinstance(value, int) or (isinstance(value, float) and isfinite(value)):
+        return value
+    return strip_recalled(fit_result(value) if isinstance(value, str) else format_result(value))
 
 
 def _fit(entries: list[Json], room: int) -> list[Json]:

@@ -12,6 +12,7 @@ from mnemolog.client import Invalid
 from mnemolog.client.publishing import _ClientConnection
 from mnemolog.domain.chat.model_apis.results import format_result
 from mnemolog.domain.events import cloud_event
+from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.service.bus import CommandBus
 from tests.support.files import find_files
@@ -199,6 +200,22 @@ def test_no_system_message_gets_its_turn_rejected(memory, user, texts):
     publish(memory, turn(user, *texts))
     (stored,) = list_instructions(memory, user)
     assert [text[:5] for text in stored] == [text[:5] for text in texts]
+
+
+@pytest.mark.parametrize(
+    "fields", [{"name": "\ud800"}, {"metadata": {"score": float("nan"), "\ud800": ("\ud800",), "model": object()}}]
+)
+def test_no_other_field_of_a_system_message_gets_its_turn_rejected(memory, user, fields):
+    messages = [{"role": "system", "content": POLICY, **fields}, QUESTION]
+    publish(memory, TurnEvent(user=user, conversation="shop", messages=messages))
+    assert list_instructions(memory, user) == [[POLICY]]
+
+
+def test_a_filter_that_its_replies_would_multiply_beyond_a_command_is_refused(user):
+    messages = [QUESTION, *[{"role": "assistant", "content": "No."}] * 150]
+    data = {"user": user, "conversation": "shop", "messages": messages, "given": [], "where": {"a": "x" * 100_000}}
+    with pytest.raises(Malformed, match=r"data\.where: is stored with each reply"):
+        cloud_event.read_with_extras("conversations.add.v1", data)
 
 
 # ---- dates -----------------------------------------------------------------------------------------------------------
