@@ -30,7 +30,7 @@ class Cost(NamedTuple):
 
 def list_all_reads(ids, erasures):
     paths = [f"erasures/{erasures[0]}", *(f"erasures/{erasure}/receipt" for erasure in erasures)]
-    paths += ["overview", "principals", "usage?limit=1"]
+    paths += ["overview", "principals", "usage?limit=1", f"sessions/{ids['session']}"]
     return [
         *list_reads(**ids),
         *(("GET", f"/audit/{path}", None) for path in paths),
