@@ -89,7 +89,7 @@ async def replay_slots(
 
     await (_find_within_limits(log, own_partitions, user) if is_limited else user.find_streams(log, own_partitions))
     await user.find_parents_and_orphans(log, own_partitions)
-    return await replay_user(log, user, plan)
+    return await replay_user(log, user, plan._replace(only_partitions=own_partitions))
 
 
 async def _find_within_limits(log: Facts, partitions: Sequence[int], user: UserFacts) -> None:

@@ -184,6 +184,24 @@ def test_a_replay_finds_an_event_that_was_reassigned_to_another_user():
     assert find_words(replay_by_views(shop, "cy", before)) == {"visit"}
 
 
+def test_a_replay_only_asks_the_partitions_of_the_users_slots(monkeypatch):
+    line = Pipeline(16)
+    for user in ("ann", *map(str, range(40))):
+        line.say(add_memory(f"w-{user}", invoker=user))
+    line.project()
+    asked, find_end = set(), line.log.end
+
+    async def note_end(partition):
+        asked.add(partition)
+        return await find_end(partition)
+
+    monkeypatch.setattr(line, "project", lambda: None)
+    monkeypatch.setattr(line.log, "end", note_end)
+    assert [entry.text for entry in replay_by_views(line).memories] == ["w-ann"]
+    # Besides the slot of her memory, a replay reads those of the default agent and of named sessions.
+    assert 1 <= len(asked) <= 3
+
+
 def test_guarantee_7_a_replay_hides_data_that_is_erased_between_its_two_passes():
     shop = Shop(1)
     user = UserFacts("acme", "ann")
