@@ -49,7 +49,7 @@ _PAUSE_SECONDS = 0.001
 `sleep(0)` would only yield for one iteration of the event loop, and a waiting request needs several.
 """
 _MAX_VERSIONS = 200
-"""If a memory has more versions, its changes are reported without the earlier values."""
+"""The maximum number of a memory's versions to read. Beyond that, its changes are shown without earlier values."""
 _SHOWN_WHOLE = MessageAdded | MemoryRestored
 _UNNAMED_TOKEN = re.compile(r"token/t-([0-9a-f]{4})[0-9a-f]{8}")
 
@@ -67,12 +67,12 @@ class _FoundChange(NamedTuple):
     payload: Payload | None = None
     """The fact's content, unless it is hidden."""
     rows: Sequence[Row] = ()
-    """The current rows of the fact's item, in the order of `list_row_keys`, unless it is hidden."""
+    """The current view rows of the fact's item, in the order of `list_row_keys`. Empty if the item is hidden."""
     is_deleted: bool = False
     """Whether the fact is hidden because its item is soft-deleted, and not yet erased."""
 
     def to_copy_json(self) -> Json:
-        """Like `to_json`, but with the whole event instead of the differences."""
+        """Like `to_json`, but include the whole event instead of the changed fields."""
         document = self.to_json(has_meaning=False)
         del document["changes"]
         if len(self.rows) > 1:
@@ -187,13 +187,13 @@ class BatchReader:
         match the filter's event types, or is None if the filter names no type.
         """
         change_filter, tenant = self._filter, self._filter.tenant
-        # Look up the unfinished erasures before reading the rows. If one finishes in between, its rows are already
-        # gone.
+        # Look up the unfinished erasures before reading the rows. In this order, an erasure that finishes between the
+        # two reads cannot leak data, because its rows are already gone.
         erased_below = await erased_owners(self._store, [partition], tenant)
         row_keys = [list_row_keys(tenant, record.headers) for record in records]
         wanted = row_keys
-        # An entry's `meaning` depends on whether its item awaits erasure, which takes one more row to find out.
-        # Entries requested with `for_copy` have no `meaning`, so they skip that row.
+        # To compute an entry's `meaning`, we read an extra row that tells whether its item is awaiting erasure. Entries
+        # requested with `for_copy` have no `meaning`, so we skip that row for them.
         if not change_filter.for_copy:
             wanted = [
                 (*own, *name_deletion_rows(record.headers)) for own, record in zip(row_keys, records, strict=True)
@@ -201,8 +201,8 @@ class BatchReader:
         rows = await FactRows.read(self._store, partition, tenant, wanted, _BATCH_BYTES)
 
         def decode() -> Iterator[LoggedItem[_FoundChange]]:
-            # Entries requested with `for_copy` have no `changes`, so only compute those if the filter has to search
-            # them for a text.
+            # Entries requested with `for_copy` have no `changes` field, so skip computing the changes unless the filter
+            # searches them for text.
             latest_fields: LatestFields | None = {} if change_filter.text or not change_filter.for_copy else None
             for record, own_keys in zip(records[: rows.count], row_keys, strict=False):
                 fact = decode_fact(record, linked=False)
@@ -225,7 +225,7 @@ class BatchReader:
 
 
 def _cut_batch(records: Sequence[FactRecord]) -> Sequence[FactRecord]:
-    """Return the leading records that make up one batch, including the record that reaches `_BATCH_BYTES`."""
+    """Return the first records that fill one batch, up to and including the one that reaches `_BATCH_BYTES`."""
     return records[: bisect_left(list(accumulate(map(_weigh, records))), _BATCH_BYTES) + 1]
 
 
