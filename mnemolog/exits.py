@@ -78,7 +78,8 @@ class _Process:
 
     def __init__(self) -> None:
         self.work: Work | None = None
-        # The address of Python's C-level signal handler, which replaces the default action when the handler wakes.
+        # The address of Python's C-level signal handler. It replaces the default action once there is something to
+        # flush.
         self.dormant_action: int | None = None
         self.wakeup: int | None = None  # The descriptor that we passed to `signal.set_wakeup_fd`.
         self.has_set_handler = False  # Whether the program has since set its own SIGTERM handler.
@@ -223,7 +224,8 @@ def _rest_handler() -> None:
     is_unneeded = _process.work is None
     if _set_action and is_unneeded:
         for number in _list_handled():
-            if _get_action(number) == _process.dormant_action:  # Keep a handler that a C library has set since.
+            # Only restore the default action if no C library has installed its own handler in the meantime.
+            if _get_action(number) == _process.dormant_action:
                 _set_action(number, None)
         # If another thread has published since the check above, the signal handler is needed after all.
         if _process.work is not None:

@@ -7,6 +7,6 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ModelStatus:
-    """Why the endpoint failed on its latest request, or "" if it answered. The reason never quotes a prompt."""
+    """Holds the reason why the model's latest request failed, or "" if it succeeded. It never quotes a prompt."""
 
     fault: str = ""

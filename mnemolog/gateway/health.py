@@ -51,7 +51,7 @@ code {{ font-size: 0.95em }}
 
 
 class HealthCheck(TypedDict):
-    """A part that the server depends on. Its `status` is `well`, `watch` or `broken`."""
+    """The health of one component that the server depends on. Its `status` is `well`, `watch` or `broken`."""
 
     name: str
     label: str
@@ -60,7 +60,7 @@ class HealthCheck(TypedDict):
 
 
 class HealthVerdict(TypedDict):
-    """What the worst problem means for agents."""
+    """A summary of how the most severe problem affects agents."""
 
     status: str
     headline: str
@@ -68,7 +68,10 @@ class HealthVerdict(TypedDict):
 
 
 class Health(TypedDict):
-    """The server's health. `checks` lists every part, `reasons` those that fail, and `behind` those that lag."""
+    """The server's health.
+
+    `checks` lists every component. `reasons` lists the failing components, and `behind` lists the lagging ones.
+    """
 
     status: str
     reasons: NotRequired[dict[str, str]]
@@ -100,7 +103,7 @@ async def home(call: Call) -> Response:
 
 
 async def ready(call: Call) -> Response:
-    """Answer the readiness probe with 200 or 503, and with the state of every part.
+    """Answer the readiness probe with 200 or 503, and with the health of every component.
 
     Some problems leave the server ready, such as a failing language model.
     """

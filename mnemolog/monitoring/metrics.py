@@ -196,7 +196,7 @@ class Metrics:
         )
 
     def watch_learning(self) -> ModelStatus:
-        """Return a status for the process's learners, which the metrics will show."""
+        """Return a `ModelStatus` for this process's learners to update, and export it as a metric."""
         status = ModelStatus()
         self.learning_failing.set_function(lambda: bool(status.fault))
         return status

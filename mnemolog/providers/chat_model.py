@@ -35,7 +35,7 @@ class HttpChatModel:
         self._key = key
         self._timeout = timeout
         self.fault = ""
-        """Why the latest request failed, or "" if it succeeded or its caller was at fault."""
+        """The reason why the latest request failed, or "" if it succeeded or if the failure was the caller's fault."""
 
     async def send(self, route: str, body: bytes | None) -> _Response:
         """Send a request, and return its response once the headers have arrived. Raises ModelFailure."""

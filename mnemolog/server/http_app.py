@@ -30,7 +30,7 @@ from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
 
 _NO_FAILURE = "no failure reported"
-"""Endpoints are judged by their latest request, because a test request to a model would cost tokens."""
+"""Judge each endpoint's health by its latest request, because sending a test request to a model would cost tokens."""
 
 
 def build_app(  # noqa: PLR0913 -- server-only dependencies
@@ -47,7 +47,10 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
     integrity: ReadIntegrity | None = None,
     find_learning_fault: Callable[[], Awaitable[str]] | None = None,
 ) -> ASGIApp:
-    """Return the app with all routes. `find_learning_fault` asks the workers that learn in other processes."""
+    """Return the app with all routes.
+
+    `find_learning_fault` asks the learning workers in other processes whether their language model is failing.
+    """
     settings = backend.settings
     store = backend.store
     partitions = backend.deployment.partitions

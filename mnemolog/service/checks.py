@@ -1,7 +1,7 @@
-"""The verdict on a part that the server depends on.
+"""Health checks for the components that the server depends on, such as Kafka or the search index.
 
 The readiness route, the audit overview and the console all show the same list of checks, so a new check appears in each
-of them. Its text is public, and must not name a tenant or user.
+of them. A check's text is public, and must not name a tenant or user.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ _KEPT = "Nothing that was written is lost."
 
 
 class Effect(NamedTuple):
-    """What a problem means for agents. A higher `severity` is worse, and 0 is only worth watching."""
+    """Describes how a problem affects agents. A higher `severity` is worse, and 0 means only a warning."""
 
     severity: int
     headline: str
     advice: str
     is_ready: bool = True
-    """Whether the server should stay in its load balancer."""
+    """Whether the server still counts as ready, so that a load balancer keeps sending it requests."""
 
 
 NO_ANSWERS = Effect(9, "Agents get no answers", _KEPT, is_ready=False)
@@ -38,7 +38,7 @@ LAGGING = Effect(0, "Searches may miss results", _KEPT)
 
 
 class Check(NamedTuple):
-    """The state of one part. `problem` is empty if it works, and `effect` says what a problem means."""
+    """The health of one component. `problem` is empty if it works, and `effect` describes the problem's impact."""
 
     name: str
     label: str
@@ -50,7 +50,7 @@ class Check(NamedTuple):
 
     @property
     def status(self) -> Literal["well", "watch", "broken"]:
-        """How bad the state is."""
+        """The status is "well" if there is no problem, "watch" for a warning, and "broken" for a failure."""
         if not self.problem:
             return "well"
         return "broken" if self.effect.severity else "watch"
@@ -62,10 +62,13 @@ class Check(NamedTuple):
 
 
 def check_search(problem: str, effect: Effect) -> Check:
-    """Return the check of searches, which can fail in several ways."""
+    """Build the health check for search. The caller passes `effect`, because search can fail in several ways."""
     return Check("search", "Searches", problem, effect)
 
 
 def check_index(faults: Mapping[str, str]) -> list[Check]:
-    """Return a check if a search index is unusable. Otherwise `Health` judges searches by their model and their lag."""
+    """Return a failed check for each fault that makes the search index unusable.
+
+    If there are none, `Health` checks search by looking at the embedding model and the index's lag.
+    """
     return [check_search(fault, NO_SEARCH) for fault in faults.values()]

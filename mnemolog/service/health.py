@@ -18,8 +18,8 @@ class Health(UseCases):
     """Readiness, lag and integrity checks."""
 
     async def run_checks(self) -> Sequence[Check]:
-        """Return the state of every part that the server depends on."""
-        # Run them together, so that a silent Redis costs the probe only one timeout.
+        """Run the health checks for every component that the server depends on."""
+        # Run the checks concurrently, so that an unresponsive Redis delays the probe by only one timeout.
         stores, endpoints = await asyncio.gather(self.ports.ready(), self.ports.server.check_endpoints())
         checks = [*stores]
         if not any(check.name == "search" for check in checks):
@@ -30,7 +30,7 @@ class Health(UseCases):
         return checks
 
     async def find_faults(self) -> Mapping[str, str]:
-        """Return a reason for each part of the log, the views and the index that is failing."""
+        """Return the reason for each failure of the log, the views or the search index."""
         return collect_problems(await self.ports.ready(), "broken")
 
     async def _check_search(self, others: Sequence[Check]) -> Check:
@@ -72,7 +72,7 @@ def _check_integrity(integrity: Json) -> Check:
 
 
 def collect_problems(checks: Sequence[Check], status: str) -> dict[str, str]:
-    """Return the problems of the checks with this status, by key. If two checks share a key, the first one counts."""
+    """Collect the problems of all checks with this status, by key. If two checks share a key, the first one wins."""
     problems: dict[str, str] = {}
     for check in checks:
         if check.status == status:

@@ -15,12 +15,12 @@ class LearningFlag:
     """The flag expires unless it is renewed, so a worker that has recovered or stopped need not remove it."""
 
     def __init__(self, wire: RedisTransport, app: str) -> None:
-        """`app` is the deployment's name."""
+        """Create the flag for the deployment called `app`."""
         self._wire = wire
         self._key = f"{app}:learning-fault"
 
     async def renew(self, fault: str) -> None:
-        """Report a fault for the next few seconds."""
+        """Store the reason for a failure in Redis, where it expires after a few seconds unless it is renewed."""
         with suppress(Unavailable):  # Gateways check Redis themselves.
             await self._wire.ask(("SET", self._key, fault, "EX", _LIFETIME_SECONDS))
 

@@ -1,4 +1,4 @@
-"""The route through which an open page finds out that its data has changed. It needs no auditor right."""
+"""The route that an open console page polls to learn that its data has changed. It needs no `auditor` right."""
 
 from __future__ import annotations
 

@@ -66,7 +66,8 @@ def name_deletion_rows(headers: Mapping[str, str]) -> Sequence[str]:
     # A deleted event keeps its row until it is erased, so check that row.
     if item == "event":
         return [keys.event(tenant, own_id(stream), sequence_of(subject))]
-    if item == "session":  # So does a session whose space was deleted.
+    # A session whose space was deleted also keeps its row until it is erased.
+    if item == "session":
         return [keys.hidden_key(tenant, item, own_id(stream)), keys.session(tenant, own_id(stream))]
     return [keys.hidden_key(tenant, item, own_id(stream))] if item == "space" else []
 
