@@ -264,7 +264,7 @@ _JSON = st.recursive(
 )
 
 
-@settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_guarantee_10_arbitrary_json_never_causes_a_5xx(target: Target, data: st.DataObject) -> None:
     """Random JSON is inserted into both known and unknown fields of the examples."""

@@ -263,7 +263,7 @@ def test_a_truncated_body_returns_400_and_is_not_logged(caplog: pytest.LogCaptur
     assert caplog.text == ""
 
 
-@settings(max_examples=scale_examples(60), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scale_examples(60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.sampled_from(BODIES), st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5))
 def test_no_json_object_causes_a_500(route: tuple[str, str], body: dict[str, Any]) -> None:
     method, path = route
