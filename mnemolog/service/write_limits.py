@@ -1,4 +1,4 @@
-"""Enforce a credential's limits on what it writes: the limiting roles, and a token's agent.
+"""Limit what a credential can write if it has a role such as `appender`, or is restricted to one agent.
 
 The guard calls this for every command, whichever route it came from. Unknown commands are refused by default, so
 limited credentials cannot use a new command until it is classified here.

@@ -123,7 +123,7 @@ def _list_repeats(row: PastRow) -> list[_TextName]:
 
 
 def _fill_in(rows: Sequence[PastRow], texts: Mapping[_TextName, str]) -> Iterator[list[PastRow]]:
-    """Yield the rows in batches, with the text of each repeated system message."""
+    """Yield the rows in batches, filling in the text of system messages that were stored only as an id."""
     batch: list[PastRow] = []
     characters = 0
     for row in rows:

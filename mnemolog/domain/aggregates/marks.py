@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.state import DecisionContext, SessionState, Stat
 
 
 def hash_mark(reader: StateReader, slot: int, fingerprint: str) -> bytes:
-    """Return the state key that stores how many numbers a session name or memory key has used."""
+    """Return the state key that counts the sequence ids of a session name, or the versions of a memory key."""
     return reader.hash("mark", str(slot), fingerprint)
 
 

@@ -69,9 +69,9 @@ class Trace(NamedTuple):
 
 
 class PersonErasure(NamedTuple):
-    """The erasure of a user, or of the whole tenant if `user` is None. `things` has the ids of the erased items.
+    """The erasure of a user, or of the whole tenant if `user` is None. `things` lists the erased items' ids.
 
-    A data folder clears the erasure's command along with the user's other commands, so the user's name may be unknown.
+    The user's name is read from the erase command. It may be unknown in embedded mode, which clears that command too.
     """
 
     tenant: str

@@ -11,7 +11,7 @@ from typing import Any, Final
 CLOUD_EVENT: Final = "mnemolog.cloudevent"
 """The metadata key for a CloudEvent's attributes. It is set on the event, or on the first message of a turn."""
 SYSTEM: Final = "mnemolog.system"
-"""The metadata key under which a replay shows the system messages that were published with a message."""
+"""The metadata key for a turn's system messages. In a replay, it is set on the message that followed them."""
 WHERE: Final = "mnemolog.where"
 """The metadata key for a `where` filter.
 

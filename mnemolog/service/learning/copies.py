@@ -31,7 +31,7 @@ When the fact is corrected, all of them must fit into the list that the model co
 
 @dataclass(frozen=True, slots=True)
 class Repeated:
-    """A stored memory, or an earlier extracted sentence, that a newly extracted sentence repeats."""
+    """The original of a repeated fact: either a stored memory, or a sentence that was extracted earlier."""
 
     match: Match
     text: str
