@@ -143,9 +143,9 @@ def test_an_erasure_includes_the_selected_answers(tab, memory, tmp_path):
     lie, talk = spread_statement(memory, "eve")
     visit(tab, f"person/eve?id={lie.id}")
     tab.click("Erase…", "aside button")
-    tab.click("Also erase", "label")
-    tab.click("Avoid Brenner", "label")
-    tab.click("Ask any manager", "label")
+    for choice in ("Also erase", "Avoid Brenner", "Ask any manager"):
+        tab.click(choice, "label")
+        tab.until("!document.querySelector('dialog button.main').disabled")  # A tick may load the plan again.
     tab.picture(tmp_path / "erasure.png")
     tab.click("Erase it")
     tab.see("1 memory and 2 messages can no longer be read")

@@ -268,6 +268,7 @@ def test_undoing_an_author_reverts_only_the_previewed_changes(tab, house, memory
         tab.see("tokens revoke crm-sync")
         sync.add("After the preview.", user="vera")
     tab.click("Apply 1 change")
+    tab.see("nothing was applied")
     tab.click("Leave what was written after the first preview", "label")
     tab.click("Apply 1 change")
     tab.click("Done")
