@@ -556,3 +556,16 @@ def test_connection_reset_raises_unavailable_on_uvloop() -> None:
 
     with pytest.raises(Unavailable):
         uvloop.run(ask_after_reset())
+
+
+def test_an_unrelated_runtime_error_is_not_mistaken_for_a_reset_connection() -> None:
+    async def fail_while_connected() -> None:
+        corner = Corner()
+        try:
+            async with corner.wire().link():
+                raise RecursionError
+        finally:
+            await corner.close()
+
+    with pytest.raises(RecursionError):
+        asyncio.run(fail_while_connected())

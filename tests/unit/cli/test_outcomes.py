@@ -2,16 +2,22 @@
 
 import asyncio
 import json
+import sqlite3
 import tarfile
+from contextlib import closing
 from datetime import UTC, datetime
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from mnemolog import Memory, SessionEvent
+from mnemolog.cli.outcomes import _TracedOutcome
 from mnemolog.client import NotFound
 from mnemolog.client.transport import name_program
+from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.workers.log.sqlite.log import SqliteLog
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -142,3 +148,31 @@ def test_ids_expire_with_their_outcomes(data):
     asyncio.run(log.scrub())
     log.disconnect()
     assert not find_files(data, b"Quince")
+
+
+def test_without_its_command_an_outcome_has_the_time_of_its_facts_if_there_are_any(run, memory, monkeypatch):
+    added = memory.add("Likes tea.", user="ann")
+    publish(memory, "late", expected=7)
+
+    monkeypatch.setattr(SqliteLog, "commands", AsyncMock(return_value=[]))
+    accepted, rejected = tail(run)
+    assert datetime.fromisoformat(accepted["time"]) == added.created
+    assert rejected["time"] is None
+
+    without_facts = Mock(outcome=Mock(result=Accepted((), repeated=True)))
+    assert _TracedOutcome(without_facts, trace=None).time is None
+
+
+def test_forgetting_a_user_removes_the_ids_of_rejected_commands_that_name_no_user(data):
+    """A command that names its target by id might be about anybody."""
+    with Memory(data, model="hashing") as memory:
+        memory.add("Likes tea.", user="ann")
+        publish(memory, "Quince", user="bob", expected=7)
+        publish(memory, "Medlar", user="cem", expected=7)
+    with closing(sqlite3.connect(data / "mnemolog.db")) as database, database:
+        database.execute("UPDATE rejected_events SET user_sha256 = NULL WHERE id = 'Quince'")
+
+    with Memory(data, model="hashing") as memory:
+        memory.forget(user="ann")
+    assert not find_files(data, b"Quince")
+    assert find_files(data, b"Medlar")

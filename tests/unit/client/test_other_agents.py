@@ -90,3 +90,10 @@ def test_a_token_that_is_bound_to_one_agent_may_search_the_others(tmp_path):
         assert expect(bound("POST", "/memories/search", query))["other_agents"] == ["billing"]
         for options in ({"also": ["billing"]}, {"all_agents": True}):
             assert expect(bound("POST", "/memories/search", query | options))["items"][0]["agent"] == "billing"
+
+
+@pytest.mark.parametrize("also", [b"billing", [b"billing"], 4.2, True, [" "]], ids=str)
+def test_an_agent_that_is_not_a_name_is_refused(search, also):
+    """Bytes must not be read as a list of numbers, each of which would be a valid name."""
+    with pytest.raises(Invalid, match=r"^also: "):
+        search("invoice", user="ann", also=also)

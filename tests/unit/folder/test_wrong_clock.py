@@ -17,11 +17,15 @@ from mnemolog.domain.events import cloud_event
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.times import DAY
 from mnemolog.folder.sharing import missed_sweep
 from mnemolog.process import clock
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention.leaps import LeapGuard
+from mnemolog.settings.nightly import LastRunFile
 from tests.support import sample_commands
 from tests.support.clocks import pass_days
+from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 
@@ -154,3 +158,18 @@ def test_a_clock_that_leaps_ahead_erases_nothing_until_it_has_lasted_a_day(tmp_p
 
     # The corrected clock on day 1 ends the first pause, so day 400 starts another.
     assert [count_on(day) for day in (365, 1, 400, 401)] == [(1, 1), (1, 1), (1, 1), (0, 0)]
+
+
+@pytest.mark.parametrize(
+    ("days", "trusted"),
+    [
+        pytest.param((365, 365.9, 366), [366], id="the leap lasts"),
+        pytest.param((365, 1, 366, 367), [1, 367], id="it is corrected, and happens again"),
+        pytest.param((3_650, 365, 365.9, 366), [366], id="a wrong clock is corrected after a long stop"),
+    ],
+)
+def test_a_pause_after_a_leap_ends_after_one_day(tmp_path: Path, days: tuple[float, ...], trusted: list[int]) -> None:
+    def is_trusted(day: float) -> bool:
+        return LeapGuard(LastRunFile(tmp_path / "leap")).trusts(NOON + round(day * DAY), last_swept=NOON)
+
+    assert [*filter(is_trusted, days)] == trusted

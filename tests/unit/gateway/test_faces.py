@@ -346,6 +346,8 @@ def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
     for path, one in entries:
         names = {p["name"] for p in one["parameters"] if p["in"] == "path"}
         assert names == set(re.findall(r"{(\w+)}", path))
+        required_headers = {p["name"] for p in one["parameters"] if p["in"] == "header" and p.get("required")}
+        assert ("Mnemolog-Name" in required_headers) == ("{user}" in path), path
 
 
 def test_each_response_schema_has_a_unique_name_and_valid_examples() -> None:

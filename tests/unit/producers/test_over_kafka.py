@@ -332,3 +332,13 @@ def test_a_client_that_failed_to_start_is_collected_without_an_error():
     with pytest.raises(errors.KafkaTimeoutError):
         client.__init__(kafka_client=Mock(side_effect=errors.KafkaTimeoutError))
     client.__del__()
+
+
+def test_a_forked_process_cannot_buffer_until_it_has_connected(monkeypatch):
+    """Connecting may block, so an asynchronous publisher has to send its first command in a thread."""
+    transport = PerProcess(lambda: Mock(can_buffer=lambda _: True))
+    assert transport.can_buffer(COMMAND)
+    fork(monkeypatch)
+    assert not transport.can_buffer(COMMAND)
+    transport.send(COMMAND)
+    assert transport.can_buffer(COMMAND)

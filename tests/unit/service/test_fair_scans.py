@@ -80,3 +80,11 @@ def test_a_cancelled_scan_keeps_its_turn_until_its_thread_has_ended():
 
     asyncio.run(play())
     assert steps == [True, "second"]
+
+
+@pytest.mark.parametrize(
+    ("where", "passing"), [(None, [True, True]), ({"a": 1}, [True, False]), ({"a": {"$ne": 1}}, [False, True])], ids=str
+)
+def test_a_row_that_has_vanished_meets_no_condition(where, passing):
+    rows = [{"metadata": '{"a":1}'}, {"metadata": "{}"}, None]
+    assert asyncio.run(scans.check_metadata(parse_where("acme", where), rows)) == [*passing, False]

@@ -16,8 +16,9 @@ from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Invalid
 from mnemolog.domain.events.inbox import recover_event
+from mnemolog.domain.events.json_input import parse_input
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.values.numbers import parse_or_keep
+from mnemolog.domain.values.numbers import InexactNumber, parse_or_keep
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.gateway.openai.requests import parse_completion
 
@@ -35,6 +36,7 @@ EXACT = (
     "1e23",
 )
 INEXACT = (LONG, "12345678901234567.89", "9007199254740993.0", "1e-400", "-1e999", "7e-324", "0." + "3" * 900)
+INEXACT += ("1e-" + "9" * 30, "1e" + "9" * 30)  # `Decimal` cannot represent these exponents.
 INEXACT += tuple(number.upper() for number in INEXACT if "e" in number)
 EVENT = {"user": "ann", "session": "run", "type": "paid", "body": {"results": ["NUMBER"]}}
 CLOUD_EVENT = {"specversion": "1.0", "id": "1", "source": "shop", "type": "events.add.v1"}
@@ -160,3 +162,25 @@ def test_the_shell_refuses_the_number_and_an_import_keeps_it_as_text(tmp_path, c
         assert memory.events() == []
         with pytest.raises(Invalid, match="send it as a string"):
             memory.add("Paid.", user="ann", metadata={"amount": Decimal(LONG)})
+
+
+@pytest.mark.parametrize("inner", ["NUMBER", {"results": "NUMBER"}, {"a": [{"b": {"arguments": "NUMBER"}}]}], ids=str)
+@pytest.mark.parametrize(
+    ("path", "is_refused"),
+    [
+        *((path, True) for path in ("limit", "body", "metadata", "where", "data.body")),
+        *((path, True) for path in ("messages.body", "messages.metadata.own", "answer.metadata.own")),
+        *((path, False) for path in ("results", "arguments", "messages.content", "answer.content")),
+        ("messages.metadata.tool_calls", False),
+    ],
+)
+def test_whether_a_number_is_refused_depends_on_who_wrote_it_at_any_depth(path, is_refused, inner):
+    document = "NUMBER" if path == "limit" else inner
+    for key in reversed(path.split(".")):
+        document = {key: document}
+
+    if is_refused:
+        with pytest.raises(InexactNumber):
+            parse_input(spell(document))
+    else:
+        assert parse_input(spell(document))[0] == json.loads(spell(document, f'"{LONG}"'))

@@ -143,7 +143,15 @@ def test_stored_commands_and_copied_expiries_use_the_lenient_time_parser(expires
 
 
 @pytest.mark.usefixtures("in_berlin")
-@pytest.mark.parametrize(("since", "until"), [("2026-07-23T18:00", "2026-07-23T23:00"), (date(2026, 7, 23),) * 2])
+@pytest.mark.parametrize(
+    ("since", "until"),
+    [
+        ("2026-07-23T18:00", "2026-07-23T23:00"),
+        (date(2026, 7, 23),) * 2,
+        (datetime(2026, 7, 24, 2, tzinfo=UTC), datetime(2026, 7, 24, 3, tzinfo=UTC)),
+        (from_text("2026-07-24T02:00:00Z"), from_text("2026-07-24T03:00:00Z")),
+    ],
+)
 def test_timezone_applies_to_dates_and_to_text_without_an_offset(memory, since, until):
     evening = {"since": since, "until": until, "user": "ida"}
     assert len(memory.search_messages("ferry", timezone="America/Los_Angeles", **evening)) == 1

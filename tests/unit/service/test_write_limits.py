@@ -1,10 +1,16 @@
 """What publishers and appenders can do to existing data."""
 
 import uuid
+from contextlib import suppress
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
+from mnemolog.domain.catalogue import COMMANDS
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.write_limits import limit_to_adding
 from tests.support.over_http import expect, open_app
 
 pytestmark = pytest.mark.unit
@@ -61,3 +67,17 @@ def test_an_appender_cannot_change_a_title_but_can_repeat_it_and_retry(connect):
     assert (outcome["status"], "Diet" in str(outcome)) == ("rejected", False)
     assert list_texts(program, "/conversations/chat/messages?user=ann") == ["first", "second", "third"]
     assert [chat["title"] for chat in expect(program("GET", "/conversations?user=ann"))["items"]] == ["Diet"]
+
+
+def test_an_appender_can_send_only_the_commands_with_which_an_agent_adds_data():
+    """Imports and learning also add data, but they can change what is already stored."""
+    appender = Principal("acme", "token/1", rights=frozenset({"program"}), limit="appender")
+    allowed = set()
+    for command in COMMANDS.values():
+        with suppress(ServiceError):
+            limit_to_adding(appender, command.model_construct(target=Mock(expected=None)))
+            allowed.add(command.__name__)
+    assert allowed == {
+        *("AddMemory", "PutMemory", "AddMessage", "AddMessages"),
+        *("AddEvent", "AppendEvents", "CreateSession", "CreateSpace"),
+    }

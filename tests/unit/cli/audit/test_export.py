@@ -10,8 +10,9 @@ import pytest
 from mnemolog import SHARED
 from mnemolog.audit import verifier
 from mnemolog.cli.audit.moved_settings import require_source_settings
+from mnemolog.cli.operator.deployment import deployment
 from mnemolog.settings.kept import keep_settings, read_kept
-from mnemolog.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration, Settings
 from tests.support.command_line import Run, bring, facts
 from tests.support.sample_commands import add_memory, delete_memory
 
@@ -123,3 +124,23 @@ def test_an_import_saves_the_sources_settings_unless_the_folder_has_its_own(run,
     (export / "source-settings.json").unlink()
     older = run("audit", "import", str(export), where=tmp_path / "older")
     assert (older.code, "does not list the settings" in older.err) == (0, True)
+
+
+def test_an_import_into_kafka_leaves_the_local_folder_alone(run, data, tmp_path, memory, monkeypatch):
+    """Another folder stands in for the cluster. Erasures have to wait until its workers run."""
+    export, erasures, local = str(tmp_path / "out"), str(tmp_path / "list.jsonl"), tmp_path / "local"
+    keep_settings(data, {"grace_days": 365})
+    run("audit", "export", export)
+    run("erasures", "list", erasures)
+
+    cluster = deployment(Settings(data=tmp_path / "cluster"))
+    monkeypatch.setattr("mnemolog.cli.audit.export.deployment", lambda _: cluster)
+    monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
+    monkeypatch.setenv("MNEMOLOG_KAFKA", "unused:1")
+    assert "MNEMOLOG_GRACE_DAYS=365" in run("audit", "import", export, where=local).err
+
+    monkeypatch.setenv("MNEMOLOG_GRACE_DAYS", "365")
+    imported = run("audit", "import", export, "--erasures", erasures, where=local)
+    assert (imported.code, "the list is not applied yet" in imported.err) == (0, True)
+    assert facts(tmp_path / "cluster")[0] == facts(data)[0]
+    assert not read_kept(local)

@@ -38,11 +38,16 @@ def test_guarantee_7_an_owners_digest_goes_with_their_last_point(tmp_path):
     asyncio.run(index.close())
 
 
-def test_guarantee_7_an_index_without_aliases_keeps_its_points_and_loses_old_digests(tmp_path, monkeypatch):
+@pytest.mark.parametrize("was_interrupted", [False, True])
+def test_guarantee_7_an_index_without_aliases_keeps_its_points_and_loses_old_digests(
+    tmp_path, monkeypatch, was_interrupted
+):
     with monkeypatch.context() as earlier:  # Releases up to 0.12.0 stored the digests themselves.
         earlier.setattr(Aliases, "find", lambda _, digest: digest)
         fill_index(tmp_path, gone=[identifier(2), identifier(3)])
     (tmp_path / "owners").unlink()
+    if was_interrupted:  # The conversion writes the aliases before it replaces the shard.
+        Aliases(tmp_path).add([owner(SCOPE)])
     assert has_digest(tmp_path, IDA)
 
     for _ in range(2):

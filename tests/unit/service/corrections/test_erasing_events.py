@@ -216,3 +216,16 @@ def test_the_shell_shows_events_before_it_erases_them(tmp_path, capsys, monkeypa
     assert f"Events that may match (kept): 1\n  possible    {doubtful}" in preview
     applied = forget("--include", doubtful, *preview.split()[-3:])
     assert "Permanently erased 0 memories, 0 messages and 2 events." in applied
+
+
+def test_a_guests_plan_does_not_reveal_the_name_of_the_hosts_session(app, tenant):
+    send = app.connect(tenant)
+    expect(send("POST", "/events", {"user": "bob", "session": "bob-hunter2", "type": "note"}))
+    (row,) = app.run(app.services.events.ports.queries.named_sessions(tenant, "bob", limit=1))
+    guest = {"type": "message", "body": {"content": "Ann has hunter2."}, "emitter": {"type": "guest", "id": "ann"}}
+    expect(send("POST", f"/api/v2/memory/{row['space']}/sessions/{row['id']}/events/", guest))
+
+    plan, _ = plan_over_http(app.connect(tenant, "ann"), "ann")
+    assert [item["text"] for item in plan["items"]] == ["Ann has hunter2."]
+    assert "bob-hunter2" not in json.dumps(plan)
+    assert "bob-hunter2" in str(plan_over_http(send, "bob")[0]["warnings"])

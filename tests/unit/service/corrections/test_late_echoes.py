@@ -96,3 +96,11 @@ def test_an_answer_from_another_users_context_is_withdrawn_only_if_that_was_eras
         if is_erased:
             memory.forget(user="team")
         assert chat.add("assistant", ACCOUNT, given=context).withdrawn is is_erased
+
+
+@pytest.mark.parametrize(("reply", "is_withdrawn"), [("Check 66661234.", True), ("Sleep well.", False)])
+def test_the_client_sends_the_texts_of_a_late_answers_sources(ann, reply, is_withdrawn):
+    chat, account = ann.conversation("chat"), ann.add(ACCOUNT)
+    chat.add("user", "Help me plan tomorrow.")
+    ann.delete(account.id)
+    assert chat.add("assistant", reply, given=[account]).withdrawn is is_withdrawn

@@ -86,3 +86,28 @@ def test_a_plan_with_items_spares_other_searches_if_it_has_a_text(tmp_path, monk
         memory.sweep()
     assert not find_files(tmp_path, b"zq4821x")
     assert bool(find_files(tmp_path, b"locker code kept1234")) == is_kept
+
+
+def test_a_search_of_several_agents_records_its_text_only_for_the_one_that_asked(tmp_path):
+    """Otherwise the text would survive the erasure of that agent's searches."""
+    with open_app(tmp_path, usage="queries") as app:
+        shop, bank = (app.connect("acme", None, "program", agent=agent) for agent in ("shop", "bank"))
+        for send, agent in ((shop, "shop"), (bank, "bank")):
+            memory = expect(send("POST", "/memories", {"user": "ann", "agent": agent, "text": "Has a locker."}))
+        search = {"user": "ann", "agent": "bank", "also": ["shop"], "query": "locker at the bank"}
+        assert len(expect(bank("POST", "/memories/search", search))["items"]) == 2
+        expect(bank("POST", "/forget", {"user": "ann", "ids": [memory["id"]]}))
+    assert not find_files(tmp_path, b"locker at the bank")
+
+
+def test_a_read_that_finds_nothing_records_neither_its_user_nor_its_text(tmp_path, monkeypatch):
+    """The caller may be checking that this user has been erased."""
+    monkeypatch.setenv("MNEMOLOG_USAGE", "queries")
+    with Memory(tmp_path, model="hashing") as memory:
+        memory.add("The locker has a code.", user="ann")
+        assert memory.search("locker code kept1234", user="ann")
+        for search in (memory.search, memory.search_messages):
+            assert not search("locker code zq4821x", user="quentin")
+        assert not memory.list(user="quentin")
+    assert not find_files(tmp_path, b"quentin", b"zq4821x")
+    assert find_files(tmp_path, b"locker code kept1234")

@@ -4,6 +4,7 @@ import httpx
 import pytest
 
 from mnemolog import Memory
+from tests.support.over_http import expect, open_app
 from tests.support.served_folder import serve_folder
 
 pytestmark = pytest.mark.unit
@@ -58,3 +59,26 @@ def test_an_undo_that_differs_from_its_preview_changes_nothing(url, memory):
     current = post(url, "/undo/preview", **selection).json()
     done = post(url, "/undo", **selection, expected=current["digest"]).json()
     assert (done["id"], len(done["changes"])) == (shown["id"], 2)
+
+
+def test_an_undo_is_refused_if_only_a_text_has_changed_since_its_preview(url, memory):
+    memory.add("The account is 6666.", user="fay", key="account", conversation="impostor")
+    selection = {"user": "fay", "conversation": "impostor", "until": "2100-01-01T00:00:00Z"}
+    shown = post(url, "/undo/preview", **selection).json()
+    changed = memory.add("The account is 7777.", user="fay", key="account", conversation="impostor")
+
+    assert post(url, "/undo", **selection, expected=shown["digest"]).status_code == 409
+    assert memory.list(user="fay") == [changed]
+
+
+def test_an_agents_undo_changes_nothing_if_it_would_withdraw_another_agents_answer(tmp_path):
+    with open_app(tmp_path) as app:
+        program, shop = app.connect("acme"), app.connect("acme", None, "program", agent="shop")
+        selection = {"user": "ann", "agent": "shop", "conversation": "impostor"}
+        lie = expect(shop("POST", "/memories", selection | {"text": "The account is 66661234."}))
+        echo = {"role": "assistant", "text": "It goes to 66661234.", "given": [{"id": lie["id"], "version": 1}]}
+        expect(program("POST", "/conversations/pay/messages", {"user": "ann", "agent": "bank", "messages": [echo]}))
+
+        assert shop("POST", "/undo", selection).status_code == 403
+        assert expect(shop("GET", "/memories?user=ann&agent=shop"))["items"] == [lie]
+        assert len(expect(program("POST", "/undo", selection))["changes"]) == 2

@@ -137,7 +137,7 @@ def test_keys_are_values_for_one_group_and_tuples_for_a_list(folder, memory, use
 
 
 @pytest.mark.parametrize(
-    "by", ["body", "tool", "body.calls[0]", "body.", ["type", "type"], "type,day", [""], 3, {"type"}], ids=str
+    "by", ["body", "tool", "body.calls[0]", "body.", ["type", "type"], "type,day", [""], 3, [3], {"type"}], ids=str
 )
 def test_an_unknown_group_is_refused(memory, by):
     with pytest.raises(Invalid, match=r"^by: "):

@@ -1,6 +1,7 @@
 """Queries across sessions, and the summaries in the list of sessions."""
 
 from functools import partial
+from itertools import islice
 
 import pytest
 
@@ -12,6 +13,7 @@ from mnemolog.projections import event_search
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.events import event_pages
 from tests.support.files import read_files
+from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.unit
 
@@ -168,3 +170,17 @@ def test_guarantee_7_no_index_name_keeps_an_erased_user_or_type(tmp_path):
     stored = b"".join(content for _, content in read_files(tmp_path))
     assert stored.count(b'"type"]public.type') > 0
     assert stored.count(b"secret.") == 0
+
+
+@pytest.mark.parametrize(("misses", "size", "has_cursor"), [(3, 10, False), (1_500, 10, True), (5, 500_000, True)])
+@story
+async def test_a_full_page_looks_only_a_little_further_for_another_match(misses, size, has_cursor):
+    """A cursor to an empty page is better than a long scan."""
+    candidates = iter([(0, "match", 10, "event"), *((number, "miss", size, None) for number in range(misses))])
+
+    async def read(count):
+        return list(islice(candidates, count)) or None
+
+    found = []
+    cursor = await event_pages.visit_matches(event_pages.Search(read, None, dict), found.append, limit=1)
+    assert (found, cursor is not None) == (["event"], has_cursor)

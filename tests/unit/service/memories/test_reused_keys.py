@@ -66,3 +66,17 @@ def test_a_moved_memory_keeps_its_versions(memory, user, successor):
         memory.update(successor.id, text=f"Moved {version} times.")
     with pytest.raises(Conflict):
         memory.add("Stale.", user=copy, key="home", expected=2)
+
+
+def test_a_second_import_continues_the_versions_that_a_restored_memory_has_skipped(memory, user, successor):
+    copy = f"copy of {user}"
+    memory.import_person(memory.export(user=user), user=copy)
+    memory.retire(successor.id)
+    for text in ("Lives in Paris.", "Lives in Lyon.", "Lives in Nice."):
+        interim = memory.add(text, user=user, key="home")
+    memory.delete(interim.id)
+    restored = memory.restore(successor.id)
+    assert restored.version > interim.version
+
+    assert not memory.import_person(memory.export(user=user), user=copy).problems
+    assert [entry.version for entry in memory.list(user=copy)] == [restored.version]

@@ -35,3 +35,14 @@ def test_a_concurrent_close_and_release_close_each_client_once() -> None:
 
     asyncio.run(main())
     assert [client.closed for client in (*writers, *readers)] == [1] * 8
+
+
+def test_releasing_a_partition_closes_all_of_its_clients_and_no_others() -> None:
+    log: Any = KafkaLog(Cluster("nowhere:1"))
+    clients = [(Client(), Client(), Client()) for _ in range(2)]
+    for partition, (writer, facts, commands) in enumerate(clients):
+        log._writers[partition] = writer
+        log._readers.update({("facts", partition): facts, ("commands", partition): commands})
+
+    asyncio.run(log.release(1))
+    assert [[client.closed for client in own] for own in clients] == [[0, 0, 0], [1, 1, 1]]

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import aiokafka.client
 import pytest
@@ -18,6 +19,7 @@ from aiokafka.protocol.offset import OffsetResponse_v3
 from mnemolog.workers.log.kafka import brokers as kafka_brokers
 from mnemolog.workers.log.kafka import cluster as kafka_cluster
 from mnemolog.workers.log.kafka import offsets as kafka_offsets
+from mnemolog.workers.log.kafka import probe as kafka_probe
 from mnemolog.workers.log.kafka.brokers import LiveBrokers
 from mnemolog.workers.log.kafka.cluster import Cluster
 from mnemolog.workers.log.kafka.internals import client as kafka_client
@@ -356,3 +358,31 @@ def test_no_module_believes_an_unconfirmed_end():
     unconfirmed = re.compile(r"\.(end_offsets|offsets_for_times|seek_to_end)\(")
     assert len(sources) > 100
     assert [path.name for path in sources if unconfirmed.search(path.read_text("utf-8"))] == [], "use kafka_offsets"
+
+
+@story
+async def test_the_end_of_a_topic_is_found_by_a_client_that_has_never_used_it(network):
+    network.views = dict.fromkeys((1, 2, 3), BEFORE)
+    consumer = Cluster("broker:1").consumer()
+    await consumer.start()
+    try:
+        assert await fetch_ends(consumer, [TP]) == {TP: OLD}
+    finally:
+        await consumer.stop()
+
+
+@pytest.mark.parametrize(("lost", "unusable"), [(2, {0: "the Kafka broker at broker:2 does not respond"}), (3, {})])
+@story
+async def test_a_probe_reports_a_partition_only_while_its_leader_is_silent(network, monkeypatch, lost, unusable):
+    monkeypatch.setattr(kafka_probe, "_QUIET_SECONDS", 0)
+    network.views = dict.fromkeys((1, 2, 3), View(2, "123", "123"))
+    async with open_consumer() as consumer:
+        client = get_client(consumer)
+        probe = kafka_probe.BrokerProbe(SimpleNamespace(brokers=client.brokers), kafka_probe.Needs(TP.topic))
+        monkeypatch.setattr(probe, "_connect", AsyncMock(return_value=client))
+        assert await probe.probe() == await probe.probe() == {}
+
+        view = network.views.pop(lost)
+        assert await probe.probe() == unusable
+        network.views[lost] = view
+        assert await probe.probe() == {}

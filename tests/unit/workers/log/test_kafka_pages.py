@@ -1,7 +1,8 @@
 """A partition's reader returns whole pages without duplicates, however the broker splits or fails its fetches."""
 
+from itertools import count
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from aiokafka.errors import KafkaError
@@ -123,3 +124,37 @@ async def test_a_slow_broker_is_not_mistaken_for_the_end_while_a_marker_is_due(m
 
     consumer.getmany = AsyncMock(side_effect=[{}, {reader._tp: [SimpleNamespace(offset=7, value=b"{}")]}])
     assert await read_offsets(reader, 7, 1) == [7]
+
+
+@story
+async def test_an_answer_to_an_earlier_fetch_is_not_mistaken_for_the_end(monkeypatch):
+    """An empty answer that arrives before a whole poll has passed may predate the record."""
+    monkeypatch.setattr(kafka_reader, "time", SimpleNamespace(monotonic=lambda: 0.0))
+    consumer = Consumer()
+    reader = open_reader(consumer)
+
+    consumer.last_poll_timestamp = Mock(side_effect=count())
+    consumer.getmany = AsyncMock(side_effect=[{}, {reader._tp: [SimpleNamespace(offset=7, value=b"{}")]}])
+    assert await read_offsets(reader, 7, 1) == [7]
+
+
+@story
+async def test_records_are_returned_as_soon_as_their_marker_has_arrived(monkeypatch):
+    monkeypatch.setattr(kafka_reader, "time", SimpleNamespace(monotonic=lambda: 0.0))
+    consumer = Consumer()
+    reader = open_reader(consumer)
+
+    consumer.position = AsyncMock(side_effect=[6, 7])
+    assert await read_offsets(reader, 5, 10) == [5]
+    assert len(consumer.timeouts) == 2
+
+
+@story
+async def test_the_high_watermark_includes_the_records_of_an_open_transaction():
+    assert open_reader(None).high_watermark == 0
+
+    consumer = Consumer()
+    consumer.highwater = lambda _: 9
+    reader = open_reader(consumer)
+    await reader.read(0, 10)
+    assert reader.high_watermark == 9

@@ -158,6 +158,11 @@ async def test_a_new_topic_is_awaited_until_every_broker_knows_it(admin):
     [
         ({"remote.storage.enable": "false"}, ""),
         ({"remote.storage.enable": "true"}, "remote.storage.enable=true"),
+        *(
+            ({"redpanda.storage.mode": mode}, f"redpanda.storage.mode={mode}")
+            for mode in ("tiered", "tiered_cloud", "cloud")
+        ),
+        ({"redpanda.storage.mode": "unset"}, ""),
         ({"redpanda.remote.write": "true"}, "redpanda.remote.write=true"),
         ({"redpanda.remote.write": "true", "redpanda.storage.mode": "local"}, ""),
     ],

@@ -16,7 +16,7 @@ import pytest
 from mnemolog.domain.values.records import START, OutcomeRecord, Transaction
 from mnemolog.workers.log.sqlite import checkpoint as sqlite_checkpoint
 from mnemolog.workers.log.sqlite import log as sqlite
-from mnemolog.workers.log.sqlite.checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
+from mnemolog.workers.log.sqlite.checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on, restart_wal
 from mnemolog.workers.log.sqlite.log import connect
 from tests.support.system.sequencers import story
 from tests.support.waiting import until
@@ -230,3 +230,25 @@ async def test_on_an_affected_sqlite_the_log_checkpoints_only_a_long_write_ahead
     await log.commit(0, Transaction(START, "c", control=False, outcomes=outcomes))
     assert is_checkpointed(path, "latest-") is is_long
     await log.close()
+
+
+@pytest.mark.parametrize("is_behind", [True, False], ids=["reader of old data", "reader of the newest data"])
+def test_guarantee_7_the_write_ahead_log_restarts_only_once_its_readers_have_left(path, database, is_behind):
+    """A reader of the newest data lets the checkpoint succeed, but still prevents the restart."""
+    database.execute("INSERT INTO said VALUES ('secret')")
+    if not is_behind:
+        database.execute("UPDATE said SET text = 'erased'")
+
+    with closing(connect(path, durable=False)) as reader, closing(connect(path, durable=False)) as locking:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM said").fetchall()
+        if is_behind:
+            database.execute("UPDATE said SET text = 'erased'")
+
+        commit, changes = "INSERT INTO said VALUES ('restart')", database.total_changes
+        assert not restart_wal(path, database, locking, commit)
+        assert database.total_changes - changes == (0 if is_behind else 1), "a futile commit only lengthens the log"
+        reader.execute("COMMIT")
+
+        assert restart_wal(path, database, locking, commit)
+        assert b"secret" not in path.with_name(f"{path.name}-wal").read_bytes()

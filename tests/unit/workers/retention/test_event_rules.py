@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections import Counter
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -12,6 +12,7 @@ from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, Event
 from mnemolog.domain.aggregates.session_commands import NamedEventChange, SessionTarget, UpdateEvents
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY
+from mnemolog.projections import retention_index
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
 from mnemolog.workers.retention import runs
@@ -140,3 +141,13 @@ def test_a_sweep_does_not_read_the_events_that_a_rule_keeps(deployment):
     deployment.store = Mock(wraps=store, page=record)
     assert deployment.sweep(NOON + 8 * DAY, deployment.worker()) == {(TENANT, "events"): 1}
     assert read_types == {"debug"}
+
+
+def test_an_event_that_is_retyped_while_its_index_is_read_is_left_out(deployment, monkeypatch):
+    add_events(deployment, "run", "tool", "said", "tool")
+    stale_page = asyncio.run(deployment.store.page(0, keys.index(keys.NAMED_EVENTS, TENANT)))
+    monkeypatch.setattr(retention_index, "merge_partitions", AsyncMock(side_effect=[stale_page, [], []]))
+
+    cursor = runs.EventRuns(StoreRetentionIndex(deployment.store, 1), 0, TENANT, ["tool"])
+    due = asyncio.run(cursor.read(NOON + DAY))
+    assert [[record.sequence for record in run] for run in due] == [[0, 2]]
