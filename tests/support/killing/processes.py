@@ -163,14 +163,18 @@ class Deployment:
 
     def __enter__(self) -> Self:
         """Start all processes and wait until they are ready."""
-        for node in self.nodes:
-            node.start()
-        for number in range(2):
-            (self._folder / f"gateway-{number}").mkdir()
-            self.gateways.append(self._gateway(number))
-        self.settle()
-        for gateway in self.gateways:
-            gateway.wait_ready(TIMEOUT)
+        try:
+            for node in self.nodes:
+                node.start()
+            for number in range(2):
+                (self._folder / f"gateway-{number}").mkdir()
+                self.gateways.append(self._gateway(number))
+            self.settle()
+            for gateway in self.gateways:
+                gateway.wait_ready(TIMEOUT)
+        except BaseException:  # Ctrl-C or a timeout during startup would otherwise leave the workers running.
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
