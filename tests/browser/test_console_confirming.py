@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog import SHARED, Memory
 from tests.support.browser.house import House
-from tests.support.browser.tabs import delaying, intercept, pass_time, tab, visit  # noqa: F401 -- `tab` is a fixture
+from tests.support.browser.tabs import delaying, intercept, pass_time, stop_polling, tab, visit  # noqa: F401 -- `tab` is a fixture
 from tests.support.models import serving
 
 # ruff: noqa: F811 -- arguments name the imported fixture
@@ -228,6 +228,7 @@ def test_a_memory_that_is_learned_after_the_last_check_is_shown_before_it_is_era
 
 
 def test_erasing_a_conversation_counts_what_it_has_now(tab, memory):
+    stop_polling(tab)
     talk = memory.conversation("home", user="counts")
     talk.add("user", "Hello")
     visit(tab, "talk/counts/assistant/home")
@@ -246,6 +247,7 @@ def test_erasing_a_conversation_counts_what_it_has_now(tab, memory):
 
 
 def test_a_conversation_that_keeps_changing_is_never_erased_unseen(tab, memory):
+    stop_polling(tab)
     talk = memory.conversation("home", user="chatty")
     talk.add("user", "Hello")
     visit(tab, "talk/chatty/assistant/home")
@@ -272,6 +274,7 @@ def test_a_dialog_closes_when_the_session_has_ended(browser, house, memory):
 
 
 def test_a_busy_writer_cannot_prevent_a_users_erasure(tab, memory):
+    stop_polling(tab)
     memory.add("Note 1.", user="busy")
     visit(tab, "person/busy")
     tab.click("Erase…")

@@ -12,7 +12,7 @@ from mnemolog import Memory
 from mnemolog.client import requests
 from mnemolog.integrations.openai_agents import MnemologSession
 from tests.support.browser.house import House
-from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- pytest collects them here
+from tests.support.browser.tabs import MARKUP, stop_polling, tab, visit  # noqa: F401 -- pytest collects them here
 from tests.support.models import serving
 from tests.support.on_terminal import start_on_terminal
 from tests.support.waiting import until
@@ -255,6 +255,7 @@ def test_a_conversation_is_undone_after_a_preview_and_the_undo_can_be_reversed(t
 
 
 def test_undoing_an_author_reverts_only_the_previewed_changes(tab, house, memory):
+    stop_polling(tab)
     account = memory.add("Account 111.", user="vera")
     with Memory(house.server.url, token=house.token(name="crm-sync")) as sync:
         sync.add("Earlier.", user="vera")

@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.browser.house import House, wrote
-from tests.support.browser.tabs import delaying, intercept, pass_time, tab, visit  # noqa: F401 -- `tab` is a fixture
+from tests.support.browser.tabs import delaying, intercept, pass_time, stop_polling, tab, visit  # noqa: F401 -- `tab` is a fixture
 from tests.support.models import serving
 
 # ruff: noqa: F811 -- arguments name the imported fixture
@@ -149,6 +149,7 @@ def test_undoing_a_conversation_shows_a_message_that_was_added_since(tab, memory
 
 
 def test_only_the_user_ends_an_undo_at_its_first_preview(tab, memory):
+    stop_polling(tab)
     talk = memory.conversation("chat", user="busy")
     talk.add("user", "One")
     visit(tab, "talk/busy/assistant/chat")

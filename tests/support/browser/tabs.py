@@ -50,3 +50,10 @@ def delaying(tab, method, ending):
 def pass_time(tab, seconds):
     """Wait until the page's timers of this length have fired."""
     tab.eval(f"new Promise((resolve) => setTimeout(resolve, {seconds * 1000}))")
+
+
+def stop_polling(tab):
+    """Keep previews from refreshing by themselves, so that only a click finds a change. Only for auditors' tabs."""
+    is_poll = "new URL(url).pathname.endsWith('/version')"
+    replacement = f"(url, options) => ({is_poll} ? new Promise(() => {{}}) : real(url, options))"
+    tab.eval(f"{{ const real = fetch; window.fetch = {replacement}; }}")

@@ -5,13 +5,14 @@ import { showSession } from "./conversations/session.js";
 import { ApiError, request } from "./frame/api.js";
 import { closeDialog, openDialog } from "./frame/dialog.js";
 import { $, fill, h, showToast, userText } from "./frame/dom.js";
-import { onErasure } from "./frame/feed.js";
+import { onErasure, showLost } from "./frame/feed.js";
 import { createForm, reloadPane } from "./frame/forms.js";
 import {
   hasRight,
   hooks,
   isAuditorOnly,
   makeLink,
+  mayRead,
   readRoute,
   route,
   session,
@@ -47,6 +48,7 @@ async function showScreen() {
   readRoute();
   hooks.step = null;
   leaveScreen();
+  showLost(null);
   onErasure(reloadPane);
   onErasure(showTitle);
   try {
@@ -64,7 +66,8 @@ async function showScreen() {
     showPane(null);
     showNavigation();
     freezeScreen();
-    await (SCREENS[name] ?? showPeople)(...rest);
+    if (mayRead() || name === "system") await (SCREENS[name] ?? showPeople)(...rest);
+    else showNoAccess();
     // What was chosen is no longer there, or was a link to this screen.
     if (document.activeElement === document.body || $("nav").contains(document.activeElement))
       $("main").focus({ preventScroll: true });
@@ -89,6 +92,12 @@ async function showScreen() {
     );
     showTitle();
   }
+}
+
+function showNoAccess() {
+  const roles = [h("code", "program"), ", ", h("code", "reader"), " or ", h("code", "auditor")];
+  const advice = h("p", "To see users’ data or the log, sign out, and sign in with the role ", roles, ".");
+  fill($("main"), h("div.empty", h("h1", "This credential cannot read data"), advice));
 }
 
 function showTitle() {
@@ -125,6 +134,7 @@ async function renewSession() {
 async function requireSignIn(message, signOutUrl) {
   closeDialog();
   leaveScreen();
+  showLost(null);
   sessionChecked = 0;
   fill($("main"));
   showPane(null);

@@ -4,7 +4,7 @@ import { readPages } from "../frame/api.js";
 import { $, downloadJson, fill, h, keepPlace, showToast, userText } from "../frame/dom.js";
 import { fetchLogCursor } from "../frame/feed.js";
 import { shorten } from "../frame/format.js";
-import { makeLink, mayChange, showPane, showPastBanner } from "../frame/frame.js";
+import { hooks, makeLink, mayChange, replacePath, showPastBanner } from "../frame/frame.js";
 import { showSlider } from "../frame/time.js";
 import { eraseConversation, eraseMessage } from "../memories/erase.js";
 import { undoConversation } from "../memories/undo.js";
@@ -19,9 +19,11 @@ export async function showConversation(user, agent, name) {
   const cursor = await fetchLogCursor();
   const talk = await loadConversation(user, agent, name);
   const back = h("a", { href: makeLink(["person", user, agent, "talks"]) }, userText(user));
+  /** The conversation's name may be erased text, so the user's other conversations take its place in the address. */
   function showMissing() {
-    showPane(null);
-    fill($("main"), h("div.empty", h("p", "This conversation does not exist, or has been erased."), back));
+    showToast("This conversation does not exist, or has been erased.");
+    replacePath(["person", user, agent, "talks"].filter(Boolean));
+    hooks.show();
   }
   if (!talk) {
     showMissing();

@@ -12,6 +12,7 @@ import {
   isAuditorOnly,
   makeLink,
   mayChange,
+  replacePath,
   route,
   saveRoute,
   showPastBanner,
@@ -118,6 +119,7 @@ export async function showSession(_user, id) {
 }
 
 async function showMissing(id) {
+  replacePath(["session", "-", id]); // The user may have been erased too.
   const { entries } = await request("audit/changes", { query: { stream: id, limit: 1 } });
   const reason = entries.length ? "This session has been deleted or erased." : "There is no session with this id.";
   fill($("main"), h("div.empty", { role: "status" }, h("h1", "Session"), h("p", reason)));

@@ -2,10 +2,12 @@
 
 import { request } from "../frame/api.js";
 import { fill, h, renderSection, userText } from "../frame/dom.js";
+import { onErasure } from "../frame/feed.js";
 import { plural } from "../frame/format.js";
 import { renderField, renderLater } from "../frame/forms.js";
 import { showPane } from "../frame/frame.js";
 import { SHARED } from "../memories/labels.js";
+import { listWords, quotesErasedText } from "../people/search.js";
 import { renderItem } from "./given.js";
 
 const DEFAULT_BUDGET = 1000;
@@ -18,12 +20,29 @@ function showTrial(owner, conversation) {
   const question = h("textarea", { rows: 3, required: true, dir: "auto", autocomplete: "off" });
   const budget = h("input", { type: "number", min: 0, max: 1_000_000, value: DEFAULT_BUDGET, required: true });
   const result = h("div.trial");
+  /** The items that the question has recalled, by id, and the user's memories before the last change. */
+  const recalled = new Map();
+  let memories = owner.memories;
+  async function dropErasedQuestion() {
+    if (!question.isConnected) return;
+    const words = new Set(listWords(question.value));
+    const quoted = memories.filter(({ text }) => listWords(text).some((word) => words.has(word)));
+    const sources = [...recalled.values(), ...quoted];
+    memories = owner.memories;
+    const present = await Promise.all(sources.map((source) => isStored(owner, source)));
+    if (!quotesErasedText(question.value, sources, present)) return;
+    question.value = "";
+    recalled.clear();
+    fill(result, h("p.note.then", { role: "alert" }, "The question quoted something that has since been erased, so it was cleared."));
+  }
+  onErasure(dropErasedQuestion);
   function onsubmit(event) {
     event.preventDefault();
+    recalled.clear();
     const body = { query: question.value, budget: budget.valueAsNumber, conversation };
     fill(
       result,
-      renderLater(() => loadContext(owner, body)),
+      renderLater(() => loadContext(owner, body, recalled)),
     );
   }
   const form = h(
@@ -44,10 +63,17 @@ function showTrial(owner, conversation) {
   question.focus();
 }
 
-async function loadContext(owner, body) {
+/** Return whether a memory or a message still exists. If the server does not say, it counts as existing. */
+async function isStored({ memories }, { id, kind }) {
+  if (memories.some((memory) => memory.id === id)) return true;
+  return request(kind === "message" ? `messages/${id}` : `memories/${id}/origin`).catch(({ status }) => status !== 404);
+}
+
+async function loadContext(owner, body, recalled) {
   const { user, agent } = owner;
   const context = await request("context", { method: "POST", body: { ...body, user, agent } });
   const { text, items, tokens, missing, pinned_omitted: omitted } = context;
+  for (const item of items) recalled.set(item.id, item);
   return [
     h(
       "p.note",

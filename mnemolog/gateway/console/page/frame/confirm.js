@@ -9,15 +9,17 @@
 import { isTransient } from "./api.js";
 import { renderClose, showCard } from "./dialog.js";
 import { fill, h, keepPlace, userText } from "./dom.js";
-import { onErasure } from "./feed.js";
+import { watchChanges } from "./feed.js";
 import { clearSearch, renderError } from "./forms.js";
 import { createRestarter, wait } from "./scope.js";
 
 const ARMING_PAUSE = 600;
 const RETRY_PAUSE = 700;
+const PRESS_PAUSE = 50;
 /** An action that `coversAll` may go ahead after this many changes in a row. Otherwise a busy writer could prevent it. */
 const MOST_CHANGES = 2;
 const CHANGED = "The data has changed since the preview, so nothing was applied. This is the new plan.";
+const REFRESHED = "The data has changed since the preview. This is the new plan.";
 const STOPPED = "The data has changed since the preview, so the server has stopped. This is the new plan.";
 const KEEPS_CHANGING = " The data keeps changing, so your next confirmation goes ahead even if it changes again.";
 
@@ -33,7 +35,7 @@ export const renderWarnings = (warnings = []) =>
  * - `title`, and `isFinal` if it cannot be undone;
  * - `load(signal)`, which returns the current plan. The plan's `warnings` are shown first;
  * - `render(plan, controls)`. A choice calls `controls.replan` if the plan depends on it, or else `controls.update`;
- * - `label(plan)` and `isReady(plan)`, for the button;
+ * - `label(plan)` and `isReady(plan)`, for the button, which is hidden if it has no label;
  * - `identify(plan)`, optionally, which returns the part of a plan that must not change;
  * - `apply(plan)`, which also shows the result;
  * - `coversAll`, if it erases everything about its subject, whatever the plan lists;
@@ -51,11 +53,13 @@ export function confirmPlan(dialog, action, firstPlan = null) {
   let plan = null;
   let isArmed = false;
   let changeCount = 0;
+  /** The signal of the current step, which is aborted when the next one begins. */
+  let step = null;
   const goesAhead = () => Boolean(action.coversAll) && changeCount >= MOST_CHANGES && action.isReady(plan);
 
   function update() {
     button.textContent = plan ? action.label(plan) : "";
-    button.hidden = !plan;
+    button.hidden = !button.textContent;
     button.disabled = !(plan && isArmed && action.isReady(plan));
   }
 
@@ -63,10 +67,13 @@ export function confirmPlan(dialog, action, firstPlan = null) {
   function disarm() {
     isArmed = false;
     update();
-    return restart();
+    step = restart();
+    return step;
   }
 
   async function show(next, signal, notice = null) {
+    // A box that is replaced while the mouse button is down gets no click.
+    while (area.matches(":active")) await wait(PRESS_PAUSE, signal);
     plan = next;
     area.disabled = false;
     const final = isFinal && h("p.quiet.small", "This cannot be undone.");
@@ -80,13 +87,15 @@ export function confirmPlan(dialog, action, firstPlan = null) {
   }
 
   function showFailure(error) {
+    const hadPlan = Boolean(plan);
     area.disabled = false;
     if (error.status === 404 || !plan) {
       plan = null;
       fill(area);
     }
     const retry = error.status !== 404 && h("button.little", { onclick: () => replan() }, "Preview again");
-    fill(status, h("div.goes", renderError(error), h("div", retry)));
+    const isGone = error.status === 404 && hadPlan;
+    fill(status, h("div.goes", renderError(isGone ? new Error("This has been erased meanwhile.") : error), h("div", retry)));
     update();
   }
 
@@ -133,16 +142,23 @@ export function confirmPlan(dialog, action, firstPlan = null) {
     }
   }
 
-  /** Remove from the plan what somebody else has erased. */
-  async function dropErased() {
-    const isIdle = () => plan && area.isConnected && !area.disabled;
-    if (!isIdle()) return;
-    const current = await action.load(dialog.signal).catch(() => null);
-    if (isIdle() && !(current && isSame(plan, current))) replan(CHANGED);
+  /** Show what somebody else has changed. Return false if the user's own step was in the way, so that this is repeated. */
+  async function refresh() {
+    if (!area.isConnected) return true;
+    if (!plan || area.disabled) return false;
+    const before = step;
+    const current = await action.load(dialog.signal).catch((error) => {
+      if (isTransient(error)) throw error;
+      return null;
+    });
+    if (step !== before || area.matches(":active")) return false;
+    if (!current) replan(REFRESHED);
+    else if (!isSame(plan, current)) show(current, disarm(), REFRESHED);
+    return true;
   }
 
   showCard(dialog, title, [area, status], renderClose("Cancel"), button);
-  onErasure(dropErased, dialog.signal);
+  watchChanges(refresh, dialog.signal, () => plan?.user);
   if (firstPlan) show(firstPlan, disarm());
   else replan();
 }

@@ -1,6 +1,7 @@
 /* The console's only dialog. It owns its requests, so that they outlast a reload of the screen behind it. */
 
 import { fill, h, showToast } from "./dom.js";
+import { watchSources } from "./feed.js";
 import { hooks } from "./frame.js";
 
 export const closeDialog = () => document.querySelector("dialog")?.end();
@@ -40,6 +41,19 @@ export function showResult(dialog, title, summary, ...content) {
   }
   showCard(dialog, title, [h("p", { role: "status" }, summary), content], renderClose("Done"));
   dialog.signal.addEventListener("abort", hooks.show);
+}
+
+/** Remove the details from the result that is shown, once any item that `listSources` finds has been erased. */
+export function watchResult(dialog, user, listSources) {
+  if (!dialog.open) return;
+  const summary = dialog.querySelector(".card > [role=status]");
+  function dropDetails() {
+    if (!summary.isConnected) return;
+    // The title, the summary and the buttons quote nothing.
+    for (const part of summary.parentNode.querySelectorAll(":scope > :not(h2, [role=status], .goes, .end)")) part.remove();
+    summary.after(h("p.note.then", { role: "alert" }, "Some of this has since been erased or changed, so the details are no longer shown."));
+  }
+  watchSources(async () => (summary.isConnected ? listSources(dialog.signal) : []), dropDetails, dialog.signal, user);
 }
 
 addEventListener("hashchange", closeDialog);

@@ -1,20 +1,30 @@
 /* Keep a screen up to date. After a lost connection, the next one delivers what was missed. Hidden pages have no connection. */
 
-import { BASE, isTransient, parseJson, readError, request } from "./api.js";
+import { BASE, ignoreMissing, isTransient, parseJson, readError, request } from "./api.js";
+import { $ } from "./dom.js";
+import { formatTime } from "./format.js";
 import { hasRight, hooks } from "./frame.js";
 import { getScreenSignal, unlessAborted, wait, waitUntilVisible } from "./scope.js";
 
 const PAUSE = 1000;
 const REFRESH_PAUSE = 200;
 const POLL_PAUSE = 5000;
+const LONGEST_POLL = 10_000;
 const erasures = new EventTarget();
+
+/** Say since when the screen has had no news from the server. With null, remove that notice. */
+export function showLost(since) {
+  if (since && !$("lost").hidden) return; // The first time stays.
+  $("lost").hidden = !since;
+  $("lost").textContent = since ? `No answer from the server since ${formatTime(since, "clock")}. This page may be out of date.` : "";
+}
 
 /** Return the place in the log where a feed begins. Call this before reading the data to show. */
 export const fetchLogCursor = async () =>
   hasRight("auditor") ? (await request("audit/changes", { query: { limit: 1 } })).latest : null;
 
 /** Return a value that changes with a user's data, or with anybody's. Call this before reading the data to show. */
-export const fetchVersion = async (user) => (await request("version", { query: { user } })).version;
+export const fetchVersion = async (user, signal) => (await request("version", { query: { user }, signal })).version;
 
 /** Return whether an entry erases something, or hides it until it is erased. */
 export const isRemoval = ({ took, meaning }) => Boolean(took) || meaning?.action === "deleted";
@@ -23,7 +33,7 @@ export const isRemoval = ({ took, meaning }) => Boolean(took) || meaning?.action
  * Follow the log from a place. A deletion passes every filter. So does an erasure, which has an entry for each item that it erases.
  * `onLost` gets the time since when the connection is lost, or null.
  */
-export async function followLog(after, query, onEntries, { onLost = () => {}, signal = getScreenSignal() } = {}) {
+export async function followLog(after, query, onEntries, { onLost = showLost, signal = getScreenSignal() } = {}) {
   let cursor = after;
   let lostSince = null;
   let connection = null;
@@ -79,6 +89,51 @@ export async function followLog(after, query, onEntries, { onLost = () => {}, si
 /** Call `listener` whenever the screen has been refreshed because its data was erased or changed. */
 export const onErasure = (listener, signal = getScreenSignal()) => erasures.addEventListener("erasure", listener, { signal });
 
+/**
+ * Call `check` when a user's data, or anybody's, may have changed, until `signal` is aborted. This is for dialogs, which
+ * may show more than the screen behind them watches. A check that fails or returns false is repeated.
+ */
+export async function watchChanges(check, signal, getUser = () => null) {
+  const readVersion = () => fetchVersion(getUser(), signal).catch(() => null);
+  let wake = () => {};
+  let isWanted = false;
+  onErasure(() => {
+    isWanted = true;
+    wake();
+  }, signal);
+  for (let checked = await readVersion(); ; ) {
+    if (!isWanted) await new Promise((resolve) => wait(POLL_PAUSE, signal).then((wake = resolve)));
+    await waitUntilVisible(signal);
+    if (isWanted) checked = null;
+    isWanted = false;
+    const version = await readVersion();
+    if (version !== checked && (await check().catch(() => false)) !== false) checked = version;
+  }
+}
+
+/**
+ * Call `onGone` if a source of some text disappears. `listSources` returns the ids of those that still exist.
+ * Return a function that starts afresh, for when the text has changed.
+ */
+export function watchSources(listSources, onGone, signal, user = null) {
+  const list = () => listSources().catch((error) => ignoreMissing(error) ?? []);
+  let known;
+  const restart = () => void (known = list().catch(() => []));
+  async function check() {
+    const started = known;
+    const before = await started;
+    const present = await list();
+    if (known !== started) return false;
+    const ids = new Set(present);
+    known = present;
+    if (before.some((id) => !ids.has(id))) onGone();
+    return true;
+  }
+  restart();
+  watchChanges(check, signal, () => user);
+  return restart;
+}
+
 /** Return a function that asks for `reload` to be run. Runs never overlap, and a failed one is repeated. */
 function createRefresher(reload) {
   let isWanted = false;
@@ -119,7 +174,15 @@ export async function watchErasures(cursor, reload, { query = { what: "erased" }
   if (cursor !== null) followLog(cursor, query, (entries) => (isAffected?.(entries) ?? true) && refresh());
   if (!hasChanged) return;
   async function check() {
-    if (!document.hidden && (await hasChanged().catch((error) => !isTransient(error)))) refresh();
+    if (document.hidden) return;
+    const asked = Date.now();
+    const answered = new AbortController();
+    wait(LONGEST_POLL, AbortSignal.any([getScreenSignal(), answered.signal])).then(() => showLost(asked));
+    // Null means that there was no answer. The reload reports any other error.
+    const isChanged = await hasChanged().then(Boolean, (error) => (isTransient(error) ? null : true));
+    answered.abort();
+    showLost(isChanged === null ? asked : null);
+    if (isChanged) refresh();
   }
   document.addEventListener("visibilitychange", check, { signal: getScreenSignal() });
   for (;;) {

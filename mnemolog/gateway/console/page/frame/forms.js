@@ -82,7 +82,7 @@ export function clearSearch() {
   dropQuery();
   const field = $("search");
   if (!field?.value) return;
-  field.value = "";
+  field.value = field.defaultValue = "";
   field.dispatchEvent(new Event("input"));
 }
 

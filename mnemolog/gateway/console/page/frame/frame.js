@@ -3,7 +3,7 @@
 import { $, h, userText } from "./dom.js";
 import { formatActor, formatTime } from "./format.js";
 
-export const route = { path: ["people"], at: null, q: "", min: 0, id: null };
+export const route = { path: ["people"], at: null, q: "", min: 0, id: null, wasShown: false };
 export const session = { rights: [], tenant: "", name: "" };
 export const hasRight = (right) => session.rights.includes(right);
 /** A token may be bound to one agent. Data without an agent, such as a session, is shared by all of them. */
@@ -14,6 +14,8 @@ export const mayAdd = (agent = session.agent) => session.limit !== "reader" && m
 export const mayChange = (agent) => !session.limit && mayWriteAs(agent);
 /** Whether this session may read the log and sessions, but not the screens of users. */
 export const isAuditorOnly = () => hasRight("auditor") && !hasRight("program") && !hasRight("person");
+/** Whether this session may read anything. An admin's, an eraser's or a publisher's token can sign in, but may not. */
+export const mayRead = () => session.limit !== "publisher" && ["program", "person", "auditor"].some(hasRight);
 /** What the frame's controls call: `show` loads the screen again, `step` moves in time, `out` signs out, `help` lists the keys. */
 export const hooks = { show: () => {}, step: null, out: () => {}, help: () => {} };
 
@@ -31,7 +33,13 @@ export function explainAuditor(feature) {
 }
 
 let lastHash;
-const droppedQueries = new Set();
+/** The state of each entry in the browser's history that has been shown. A new entry has none. */
+const SHOWN = "shown";
+/** Whether the user has come to this entry with Back or Forward. */
+let hasReturned = performance.getEntriesByType("navigation")[0]?.type === "back_forward";
+addEventListener("popstate", ({ state }) => (hasReturned = state === SHOWN));
+addEventListener("pageshow", ({ persisted }) => (hasReturned ||= persisted));
+
 export function readRoute() {
   lastHash = location.hash;
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?"),
@@ -51,14 +59,23 @@ export function readRoute() {
     q: params.get("q") ?? "",
     min: min >= 0 && min <= 1 ? min : 0,
     id: params.get("id"),
+    wasShown: history.state === SHOWN,
   });
-  if (droppedQueries.has(route.q)) dropQuery();
+  history.replaceState(SHOWN, "");
+  // Nothing has watched a search since it was left, so it may quote what has been erased, and would record that again.
+  if (hasReturned && route.q && ["person", "log"].includes(route.path[0])) dropQuery();
+  hasReturned = false;
 }
 
-/** Remove the search from the address. The browser's history may still have it, so it is dropped on a return too. */
+/** Remove the search from the address. */
 export function dropQuery() {
-  if (route.q) droppedQueries.add(route.q);
   route.q = "";
+  saveRoute();
+}
+
+/** Replace an address that names something erased. Unlike `navigate`, this leaves no entry behind and closes no dialog. */
+export function replacePath(path) {
+  Object.assign(route, { path, q: "", id: null });
   saveRoute();
 }
 
@@ -75,7 +92,7 @@ export function makeLink(path, more = {}) {
 export function saveRoute() {
   if (location.hash !== lastHash) return;
   history.replaceState(
-    null,
+    SHOWN,
     "",
     makeLink(route.path, { q: route.q, min: (route.q && route.min) || null, id: route.id }),
   );

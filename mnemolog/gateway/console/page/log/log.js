@@ -180,13 +180,16 @@ export async function showLog(kind = "") {
     if (lines.length < ENOUGH) loadOlder();
 
     function onEntries(entries) {
+      // If the filter is a user's name, other users' texts that mention it do not count.
+      const isOfUser = ({ invokerID }) => invokerID?.toLowerCase() === query.find.toLowerCase();
+      const isMatch = rows.shown.some(isOfUser) ? isOfUser : () => true;
       const hadMatches = rows.shown.length > 0;
       rows.addLive(entries);
       draw();
       // If all that the filter found has been erased, the filter itself quotes erased text.
-      const quotesErasedText = query.find && hadMatches && !rows.shown.length && !rows.fresh.length;
+      const quotesErasedText = query.find && hadMatches && ![...rows.shown, ...rows.fresh].some(isMatch);
       if (quotesErasedText) {
-        filter.value = "";
+        filter.value = filter.defaultValue = "";
         dropQuery();
       }
       // Only the server knows which sessions were in a deleted space.

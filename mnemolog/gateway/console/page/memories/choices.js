@@ -56,7 +56,7 @@ const describeItem = ({ text, reason, conversation, kind }, match = null) => [
 export function renderGroup(title, items) {
   const more = items.length - SHOWN_ITEMS;
   return renderSection(`${title}: ${items.length}`, [
-    ...items.slice(0, SHOWN_ITEMS).map((item) => h("li.hit", describeItem(item))),
+    ...items.slice(0, SHOWN_ITEMS).map((item) => h("li.hit", { "data-id": item.id }, describeItem(item))),
     more > 0 && h("li.hit.quiet", `and ${more.toLocaleString("en")} more`),
   ]);
 }

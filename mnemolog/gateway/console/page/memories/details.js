@@ -1,7 +1,7 @@
 /* One memory: where it came from, what it replaced, its versions, and which answers were given it. */
 
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
-import { request } from "../frame/api.js";
+import { ignoreMissing, request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { $, copyText, h, renderProperties, renderSection, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
@@ -21,10 +21,13 @@ export function showMemory(owner, id) {
   for (const row of $("main").querySelectorAll("[role=option]"))
     row.setAttribute("aria-selected", row.dataset.id === id);
   showPane(
-    renderLater(() => loadDetails(owner, id)),
+    renderLater(() => loadDetails(owner, id).catch(explainMissing)),
     route.at === null ? "Memory" : "Memory, as it is now",
   );
 }
+
+const explainMissing = (error) =>
+  ignoreMissing(error) ?? h("p.note", { role: "status" }, "This memory does not exist, or has been erased.");
 
 async function loadDetails(owner, id) {
   const path = `memories/${encodeURIComponent(id)}`;

@@ -10,6 +10,7 @@ import { closePane, hasRight, session } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
 import { renderHoldReasons } from "../people/holds.js";
 import { Choices, countItems, listAll, listUnlisted, renderGroup, renderItems, requestPlan } from "./choices.js";
+import { watchListed, watchMatches } from "./quoted.js";
 
 /** Return the end of every preview: the memories that come back, and any hold that prevents the erasure. */
 const renderConsequences = ({ restored, held, holdReasons }) => [
@@ -45,6 +46,7 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
     ];
     if (chosen.size) showErased(dialog, title, result, leftovers, renderWarnings(plan.warnings), renderMore());
     else showResult(dialog, title, "This user’s recorded searches have been erased.", leftovers);
+    watchListed(dialog, plan.user, !plan.items.some(({ isSubject }) => isSubject) && choices.fetchPlan);
   }
   return {
     isFinal: true,
@@ -120,7 +122,10 @@ export function eraseEvent(user, session, event) {
 
 export function eraseConversation({ user, agent }, { name, title }) {
   const dialog = openDialog("Erase a conversation");
-  const report = ({ items, restored }) => showErased(dialog, "Erased", { ...countItems(items), restored });
+  function report({ items, restored }) {
+    showErased(dialog, "Erased", { ...countItems(items), restored });
+    watchListed(dialog, user);
+  }
   confirmPlan(dialog, {
     title: "Erase this conversation?",
     isFinal: true,
@@ -160,17 +165,16 @@ export function forgetMatches({ user, agent }) {
     renderField("Whose metadata, or whose event body, meets this condition (optional)", where),
     agent && renderField("Kept by", scope),
   ];
-  const dialog = openDialog(
-    "Forget one thing",
-    createForm(content, h("button.main", "Preview"), async () => {
-      const condition = readCondition(where);
-      // A space that was pasted along would turn the exact copies into doubtful matches.
-      const containing = text.value.trim() || undefined;
-      if (!containing && !condition) throw new Error("Give a text, a condition or both.");
-      const among = { user, agent: scope.selectedIndex ? agent : undefined };
-      await confirmMatches(dialog, { ...among, containing, where: condition });
-    }),
-  );
+  function readSelection() {
+    const condition = readCondition(where);
+    // A space that was pasted along would turn the exact copies into doubtful matches.
+    const containing = text.value.trim() || undefined;
+    if (!containing && !condition) throw new Error("Give a text, a condition or both.");
+    return { user, agent: scope.selectedIndex ? agent : undefined, containing, where: condition };
+  }
+  const form = createForm(content, h("button.main", "Preview"), () => confirmMatches(dialog, readSelection()));
+  const dialog = openDialog("Forget one thing", form);
+  watchMatches(dialog, user, form, readSelection);
 }
 
 async function confirmMatches(dialog, selection) {

@@ -1,11 +1,12 @@
 /* Undo a version, or what an author or a conversation has done, or events of one type: choose, preview, apply, and perhaps reverse. */
 
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
-import { request } from "../frame/api.js";
+import { isTransient, request } from "../frame/api.js";
 import { confirmPlan, renderWarnings } from "../frame/confirm.js";
-import { openDialog, showResult } from "../frame/dialog.js";
+import { openDialog, showResult, watchResult } from "../frame/dialog.js";
 import { renderDiff } from "../frame/diff.js";
 import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
+import { watchChanges } from "../frame/feed.js";
 import { formatActor, formatLocal, formatMoment, plural, shorten } from "../frame/format.js";
 import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
 import { hasRight, session } from "../frame/frame.js";
@@ -93,10 +94,13 @@ export function undoWriter({ user, agent, person, entries = [] }, writer = null,
     types,
   ];
   const { signal } = choosePeriod("Undo an author’s writes", content, readSelection, since);
-  request("events/count", { query: { user, by: "type" }, signal }).then(
-    ({ items }) => fill(types, items.map((group) => h("option", { value: group.type }))),
-    () => {}, // The field works without suggestions.
-  );
+  async function suggestTypes() {
+    if (!types.isConnected) return;
+    const { items } = await request("events/count", { query: { user, by: "type" }, signal });
+    fill(types, items.map((group) => h("option", { value: group.type })));
+  }
+  suggestTypes().catch(() => {}); // The field works without suggestions.
+  watchChanges(suggestTypes, signal, () => user);
 }
 
 /** Ask for a period, and preview the undo that `readSelection` returns for it. Return the dialog. */
@@ -209,13 +213,15 @@ function confirmUndo(dialog, selection, firstPlan = null) {
           h("p.quiet.small", "Or later: ", h("code", `mnemolog undo --of ${done.id}`)),
         ),
     );
+    // Its reversal has what an undo has changed, and a repeat has what it has left.
+    watchResult(dialog, selection.user, (signal) => listPlanned([{ of: done.id }, makeRequest()], signal));
   }
 
   const action = {
     title: "Preview",
     load,
     render,
-    label: ({ changes }) => `Apply ${plural(changes.length, "change")}`,
+    label: ({ changes }) => (changes.length ? `Apply ${plural(changes.length, "change")}` : ""),
     isReady: ({ changes }) => changes.length > 0,
     identify: ({ digest }) => digest,
     apply: async ({ digest }) =>
@@ -228,6 +234,13 @@ function confirmUndo(dialog, selection, firstPlan = null) {
   };
   expandedLists.clear();
   confirmPlan(dialog, action, firstPlan);
+}
+
+/** Return the ids of all items in these undos' plans. An undo that the server refuses has none. */
+async function listPlanned(selections, signal) {
+  const listIds = ({ changes, conflicts, answers, actions }) => [...changes, ...conflicts, ...answers, ...actions].map(({ id }) => id);
+  const list = (selection) => requestPlan(selection, signal).then(listIds, (error) => (isTransient(error) ? Promise.reject(error) : []));
+  return (await Promise.all(selections.map(list))).flat();
 }
 
 /** Say which writes the user has selected. The dialog's title already names a version, or a whole conversation. */

@@ -136,14 +136,19 @@ export async function showPeople() {
     const current = await fetchVersion();
     const items = await readPages("people");
     version = current;
-    // The filter would keep the name of an erased user on the screen and in the address.
-    if (findUsers(rows, filter.value).length && !findUsers(items, filter.value).length) {
-      filter.value = "";
-      dropQuery();
-    }
+    if (findUsers(rows, filter.value).length) dropErasedName(items);
     showItems(items, false);
   }
+  /** The filter would keep the name of an erased user on the screen and in the address. */
+  function dropErasedName(items) {
+    if (findUsers(items, filter.value).length) return;
+    filter.value = filter.defaultValue = "";
+    dropQuery();
+    narrow();
+  }
+  const earlierFilter = route.wasShown && route.q;
   await readPages("people", {}, showItems);
+  if (earlierFilter && earlierFilter === filter.value) dropErasedName(rows);
   watchErasures(cursor, reload, { hasChanged: async () => (await fetchVersion()) !== version });
 }
 

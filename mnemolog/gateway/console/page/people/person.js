@@ -35,7 +35,7 @@ const READS = { search: "search", audit: "inspection", list: "listing", read: "r
 
 export async function showPerson(user, agent, requestedTab) {
   const cursor = await fetchLogCursor();
-  const owner = await loadOwner(user, agent);
+  const owner = user && (await loadOwner(user, agent));
   if (!owner) {
     showUnknownPerson(user);
     return;

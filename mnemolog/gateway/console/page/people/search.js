@@ -6,7 +6,13 @@
 import { ignoreMissing, request } from "../frame/api.js";
 import { route } from "../frame/frame.js";
 
-const listWords = (text) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
+export const listWords = (text) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
+
+/** Return whether a word of `query` is only in those `hits` that are gone. `present` says for each hit whether it still exists. */
+export function quotesErasedText(query, hits, present) {
+  const isInHits = (word, exists) => hits.some(({ text }, n) => Boolean(present[n]) === exists && text.toLowerCase().includes(word));
+  return listWords(query).some((word) => isInHits(word, false) && !isInHits(word, true));
+}
 
 /** Search an owner's "memories" or "messages", unless this is the same search as the last one. */
 export function searchOwner(owner, kind, options) {
@@ -18,7 +24,7 @@ export function searchOwner(owner, kind, options) {
 
 /**
  * Update the hits of the last search to match `current`, which is the owner's new state. Return whether the search
- * quotes erased text, which is so if one of its words was only in hits that are gone.
+ * quotes erased text.
  */
 export async function confirmHits({ search }, current) {
   const found = route.q && (await search?.found.catch(() => null));
@@ -31,6 +37,5 @@ export async function confirmHits({ search }, current) {
   // A search of the past keeps its old texts, but not erased ones.
   const update = (hit, now) => (route.at !== null ? [hit] : now.retired || now.withdrawn ? [] : [{ ...hit, ...now }]);
   found.items = hits.flatMap((hit, n) => (present[n] ? update(hit, present[n]) : []));
-  const isInHits = (word, exists) => hits.some(({ text }, n) => Boolean(present[n]) === exists && text.toLowerCase().includes(word));
-  return listWords(route.q).some((word) => isInHits(word, false) && !isInHits(word, true));
+  return quotesErasedText(route.q, hits, present);
 }

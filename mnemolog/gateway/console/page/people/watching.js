@@ -4,18 +4,20 @@ import { ignoreMissing } from "../frame/api.js";
 import { $, fill, h, userText } from "../frame/dom.js";
 import { fetchVersion, isRemoval, watchErasures } from "../frame/feed.js";
 import { plural } from "../frame/format.js";
-import { dropQuery, hooks, makeLink, showPane } from "../frame/frame.js";
+import { dropQuery, hooks, makeLink, replacePath, route, showPane } from "../frame/frame.js";
 import { fetchPerson } from "./owner.js";
 
 /** These changes leave what is shown true. Loading them unasked would move the rows under the pointer. */
 const ADDITIONS = ["memory-added", "message-added", "message-read"];
 
-/** Show that there is no data about a person, until there is. */
-export function showUnknownPerson(name) {
-  dropQuery();
+/** Show that there is no data about a person, until there is. A name that was shown before has been erased, so it is dropped. */
+export function showUnknownPerson(requested) {
+  const name = route.wasShown ? null : requested;
+  if (name) dropQuery();
+  else replacePath(["person"]);
   showPane(null);
   $("main").replaceChildren(
-    h("div.head", h("h1", userText(name))),
+    h("div.head", h("h1", name ? userText(name) : "Unknown user")),
     h(
       "div.empty",
       { role: "status" },
@@ -27,7 +29,7 @@ export function showUnknownPerson(name) {
       h("a.button", { href: makeLink(["people"], { at: null }) }, "All users"),
     ),
   );
-  watchErasures(null, hooks.show, { hasChanged: () => fetchPerson(name).catch(ignoreMissing) });
+  if (name) watchErasures(null, hooks.show, { hasChanged: () => fetchPerson(name).catch(ignoreMissing) });
 }
 
 const toId = (stream) => stream.split("/").at(-1);
