@@ -16,6 +16,7 @@ from mnemolog.gateway.auth.authentication import refuse_foreign
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
 from mnemolog.gateway.responses import Problem, answer
+from mnemolog.service.checks import Check
 from mnemolog.service.errors import Failure
 from mnemolog.service.health import collect_problems, find_worst, has_metrics_token
 
@@ -51,12 +52,16 @@ code {{ font-size: 0.95em }}
 
 
 class HealthCheck(TypedDict):
-    """The health of one component that the server depends on. Its `status` is `well`, `watch` or `broken`."""
+    """The health of one component that the server depends on. Its `status` is `well`, `watch` or `broken`.
+
+    A model is `unused` if no problem is known, but this server has not called it yet.
+    """
 
     name: str
     label: str
     status: str
     text: str
+    unused: NotRequired[bool]
 
 
 class HealthVerdict(TypedDict):
@@ -120,10 +125,15 @@ async def ready(call: Call) -> Response:
         report["verdict"] = HealthVerdict(
             status=worst.status, headline=worst.effect.headline, advice=worst.effect.advice
         )
-    report["checks"] = [
-        HealthCheck(name=check.name, label=check.label, status=check.status, text=check.text) for check in checks
-    ]
+    report["checks"] = [_describe_check(check) for check in checks]
     return answer(report, 200 if is_ready else 503)
+
+
+def _describe_check(check: Check) -> HealthCheck:
+    described = HealthCheck(name=check.name, label=check.label, status=check.status, text=check.text)
+    if not (check.is_used or check.problem):
+        described["unused"] = True
+    return described
 
 
 async def metrics(call: Call) -> Response:

@@ -36,6 +36,8 @@ class HttpChatModel:
         self._timeout = timeout
         self.fault = ""
         """The reason why the latest request failed, or "" if it succeeded or if the failure was the caller's fault."""
+        self.is_used = False
+        """Whether the model has responded to any request yet."""
 
     async def send(self, route: str, body: bytes | None) -> _Response:
         """Send a request, and return its response once the headers have arrived. Raises ModelFailure."""
@@ -53,6 +55,7 @@ class HttpChatModel:
         except ModelFailure as error:
             self.fault = str(error)
             raise
+        self.is_used = True
         has_failed = response.is_server_error or response.status_code == HTTPStatus.UNAUTHORIZED
         self.fault = f"the model answered the latest request with status {response.status_code}" if has_failed else ""
         is_secret = len(self._key) >= _LEAST_SECRET_CHARACTERS or not response.is_success

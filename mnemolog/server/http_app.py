@@ -31,6 +31,7 @@ from mnemolog.service.services import Services
 
 _NO_FAILURE = "no failure reported"
 """Judge each endpoint's health by its latest request, because sending a test request to a model would cost tokens."""
+_UNUSED = "not used yet"
 
 
 def build_app(  # noqa: PLR0913 -- server-only dependencies
@@ -64,9 +65,13 @@ def build_app(  # noqa: PLR0913 -- server-only dependencies
         checks = []
         learning_fault = backend.learning.fault or (await find_learning_fault() if find_learning_fault else "")
         if settings.extract_url or learning_fault:
-            checks.append(Check("learning", "Learning model", learning_fault, NO_LEARNING, _NO_FAILURE))
+            is_used = backend.learning.is_used
+            # Workers in other processes report only failures, so they may have used the model.
+            text = _NO_FAILURE if is_used or find_learning_fault else _UNUSED
+            checks.append(Check("learning", "Learning model", learning_fault, NO_LEARNING, text, is_used=is_used))
         if settings.chat_url:
-            checks.append(Check("chat", "Chat model", model.fault, NO_CHAT, _NO_FAILURE))
+            text = _NO_FAILURE if model.is_used else _UNUSED
+            checks.append(Check("chat", "Chat model", model.fault, NO_CHAT, text, is_used=model.is_used))
         if identity_provider:
             checks.append(Check("issuer", "Identity provider", identity_provider.keys.fault, NO_SIGN_IN, _NO_FAILURE))
         return checks

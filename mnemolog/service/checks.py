@@ -47,6 +47,8 @@ class Check(NamedTuple):
     if_well: str = "working"
     key: str = ""
     """The key of the problem in the response of `/health/ready`, if that is not `name`."""
+    is_used: bool = True
+    """False for a model that this server has not called yet, and therefore cannot vouch for."""
 
     @property
     def status(self) -> Literal["well", "watch", "broken"]:

@@ -54,6 +54,8 @@ class Participation(NamedTuple):
     name: str | None = None
     events: int | None = None
     """The total event count. This and `name` are set only for the person's own named sessions."""
+    withdrawn: int = 0
+    """How many of these events an undo has withdrawn."""
 
 
 class SessionPaging(NamedTuple):

@@ -20,6 +20,7 @@ from mnemolog.domain.aggregates.memory import MemoryRestored
 from mnemolog.domain.aggregates.message import MessageAdded
 from mnemolog.domain.aggregates.session import sequence_of
 from mnemolog.domain.aggregates.space import SaltCreated
+from mnemolog.domain.aggregates.undo import name_reversal
 from mnemolog.domain.chat.steps import Call, read_all_calls
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
@@ -31,6 +32,7 @@ from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import UNNAMED
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, is_erasure
 from mnemolog.domain.values.schema import Json, Payload, dump_given
+from mnemolog.domain.values.streams import tenant_of
 from mnemolog.projections.views.erasures import erased_owners
 from mnemolog.service.audit.erased_items import split_erasure
 from mnemolog.service.audit.event_types import find_changes_of_type
@@ -90,7 +92,7 @@ class _FoundChange(NamedTuple):
         if has_meaning and (meaning := find_meaning(self.entry, self.payload, is_deleted=self.is_deleted)):
             document["meaning"] = meaning
         if has_meaning and (step := describe_undo_step(self.payload, self.rows)):
-            document["undo"] = step
+            document["undo"] = {**step, "reversal": name_reversal(tenant_of(self.entry.stream), step["id"])}
         if calls := self._list_calls():
             document["calls"] = [call._asdict() for call in calls]
         return document

@@ -76,6 +76,7 @@ class FeedUndo(TypedDict):
     id: Annotated[
         str, Field(description="the undo's id, which all of its changes share; pass it as `of` to reverse it")
     ]
+    reversal: NotRequired[Annotated[str, Field(description="the id that this undo's reversal has, or would have")]]
     item: Literal["memory", "message", "event"]
     action: Literal["updated", "retired", "restored", "withdrawn", "reinstated"]
     type: NotRequired[Annotated[str, Field(description="an event's current type")]]

@@ -8,6 +8,7 @@ import pytest
 
 from mnemolog import Memory, SessionEvent, TurnEvent
 from mnemolog.audit.past import state_reading
+from mnemolog.cli.main import main
 from mnemolog.client import Invalid
 from mnemolog.client.publishing import _ClientConnection
 from mnemolog.domain.chat.model_apis.results import format_result
@@ -184,6 +185,19 @@ def test_guarantee_7_an_erased_text_is_gone_from_its_repeats_and_a_later_turn_st
     assert list_instructions(memory, user) == [[None]]
     publish(memory, turn(user, POLICY))
     assert list_instructions(memory, user) == [[None], [POLICY]]
+
+
+def test_a_plan_counts_its_system_messages_without_showing_them(memory, user, folder, capsys, monkeypatch):
+    publish(memory, turn(user, POLICY, "Be brief."))
+    plan = memory.plan_erasure(user=user, containing="Marigold")
+    assert [(item.reason, item.system_messages) for item in plan.items] == [("system", 2)]
+    assert "Marigold" not in repr(plan.items)
+
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    command = ["forget", "--data", str(folder), "--user", user, "--containing", "Marigold"]
+    for options, lead in (([], "This also erases"), (["--apply"], "This has also erased")):
+        assert main([*command, *options]) == 0
+        assert f"{lead} 2 system messages" in capsys.readouterr().out
 
 
 def test_recalled_context_is_removed_from_a_system_message(memory, user):

@@ -18,14 +18,17 @@ export const selectSessions = (person) =>
 /** Return a count that includes the loaded sessions, with a plus sign if there are older ones. */
 export const formatLoadedCount = (count, person) => `${count.toLocaleString("en")}${person.next ? "+" : ""}`;
 
+const formatEventCounts = (present, withdrawn) =>
+  plural(present, "event") + (withdrawn ? `, ${withdrawn.toLocaleString("en")} withdrawn` : "");
+
 /** Return the rows of the loaded sessions, and a button that loads older ones and then calls `redraw`. */
 export function renderSessions(person, redraw) {
   if (!hasRight("auditor")) return person.sessions.length ? [h("li.older", explainAuditor("Opening a session"))] : [];
-  const rows = selectSessions(person).map(({ id, created, own, owner, name, events }) =>
+  const rows = selectSessions(person).map(({ id, created, own, owner, name, events, withdrawn = 0 }) =>
     renderRow(
       created,
       name ? [userText(name), " ", h("span.chip", "session")] : ["Session of ", userText(own ? person.user : owner)],
-      events === undefined ? "session" : [plural(events, "event"), route.at !== null && " now"],
+      events === undefined ? "session" : [formatEventCounts(events - withdrawn, withdrawn), route.at !== null && " now"],
       makeLink(["session", person.user, id]),
     ),
   );

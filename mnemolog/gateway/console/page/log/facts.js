@@ -4,14 +4,16 @@ import { renderMetadata, renderSystemMessage } from "../conversations/messages.j
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
-import { describeCounts, formatActor, formatTime, plural } from "../frame/format.js";
+import { describeCounts, formatActor, formatMoment, formatTime, plural } from "../frame/format.js";
 import { hasRight, isAuditorOnly, makeLink, mayChange, showPane } from "../frame/frame.js";
 import { reverseUndo, undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
+import { findReversal } from "./reversals.js";
 
 /** The invisible text of a message that has only tool calls or media. */
 const NO_WORDS = "\u2060";
 const SHOWN_TYPES = 3;
+const VERDICTS = ["forgotten", "outdated", "closed"];
 const VERBS = {
   "memory-added": "memory added",
   "memory-retired": "retired",
@@ -61,6 +63,8 @@ export function nameKind({ what, meaning, undo }) {
 }
 
 const marksUnread = (entry) => entry.changes?.some(({ field, after }) => field === "unread" && after);
+/** When a learned memory is erased, its messages get a verdict, so that it is not learned from them again. */
+const hasVerdict = ({ what, changes }) => what === "message-read" && changes?.some(({ field, after }) => VERDICTS.includes(field) && after);
 /** Learning marks each message that it has read, which changes nothing of the message. */
 export const isReadMark = (entry) => entry.what === "message-read" && !marksUnread(entry);
 
@@ -71,6 +75,7 @@ export const isWithdrawal = ({ what, fields }) => what === "event-updated" && fi
 export const findSequenceId = (subject) => (subject.startsWith("event/") ? Number(subject.slice("event/".length)) : null);
 
 export function describeAction(entry) {
+  if (hasVerdict(entry)) return "kept from learning";
   if (marksUnread(entry)) return "to be learned again";
   if (isWithdrawal(entry)) return entry.fields.withdrawn ? "withdrawn" : "reinstated";
   if (entry.meaning) return ACTIONS[entry.meaning.action] ?? entry.meaning.action;
@@ -116,9 +121,12 @@ export function renderTypes(entries) {
   ];
 }
 
-/** Return the button that reverses an undo, if the credential may do that. */
-export const renderReversal = (undo) =>
-  undo && mayChange() && hasRight("program") && h("button", { onclick: () => reverseUndo(undo.id) }, "Reverse this undo…");
+/** Return the button that reverses a row's undo if the credential may do that, or else when the undo was reversed. */
+export function renderReversal(row) {
+  const reversal = findReversal(row);
+  if (reversal?.isComplete) return h("span.quiet", `Reversed on ${formatMoment(reversal.time)}`);
+  return row.undo && mayChange() && hasRight("program") && h("button", { onclick: () => reverseUndo(row.undo.id) }, "Reverse this undo…");
+}
 
 /** Return the text of an entry; for a change, the differences. */
 export function renderFactText(entry) {
@@ -159,13 +167,14 @@ function linkToSession(entry, id) {
   return link;
 }
 
-function renderTools({ what, stream, time, actor, undo, invokerID: user, agentID: agent }) {
+function renderTools(entry) {
+  const { what, stream, time, actor, invokerID: user, agentID: agent } = entry;
   const place = { at: Date.parse(time), id: what.startsWith("memory") ? stream.split("/").at(-1) : null };
   const mayUndo = (agent || what === "event-appended") && actor && mayChange(agent) && hasRight("program");
   const tools = [
     agent && h("a.button", { href: makeLink(["person", user, agent], place) }, "Memories at that time"),
     mayUndo && h("button", { onclick: () => undoWriter({ user, agent }, actor, time) }, "Undo…"),
-    renderReversal(undo),
+    renderReversal(entry),
   ];
   return tools.some(Boolean) && h("div.tools", tools);
 }

@@ -62,7 +62,11 @@ export function foldRuns(entries, unfolded, hasOlder) {
   });
 }
 
-export const describeFolded = (row) => (row.undo ? (row.undo.edit ? "undo, by an edit" : "undo") : describeAction(row));
+export function describeFolded(row) {
+  if (!row.undo) return describeAction(row);
+  if (row.undo.edit) return "undo, by an edit";
+  return row.folded.some(({ undo }) => undo?.isReversal) ? "reversal" : "undo";
+}
 
 /** Return what an undo did, such as "2 messages withdrawn, 1 memory retired". */
 function describeUndo(entries) {
@@ -107,7 +111,7 @@ export function showFolded(row, unfold) {
       h(
         "div.tools",
         !isPartial && h("button", { onclick: unfold }, `Show all ${plural(folded.length, "entry", "entries")}`),
-        renderReversal(undo),
+        renderReversal(row),
       ),
     ],
     `${undo ? "Undo" : "Entries"} by ${formatActor(actor)}`,

@@ -9,6 +9,7 @@ import { createRestarter, wait } from "../frame/scope.js";
 import { createTable } from "../frame/table.js";
 import { KINDS, describeAction, nameKind, renderFactText, showFact } from "./facts.js";
 import { describeFolded, foldRuns, renderFoldedText, showFolded } from "./folding.js";
+import { describeReversal, linkReversals } from "./reversals.js";
 import { identifyEntry, Rows } from "./rows.js";
 
 const PAGE = 200,
@@ -34,7 +35,7 @@ const formatWhen = (time) =>
 
 const renderCells = (entry) => [
   h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, formatWhen(Date.parse(entry.time))),
-  h("span", entry.folded ? describeFolded(entry) : describeAction(entry)),
+  h("span", entry.folded ? describeFolded(entry) : describeAction(entry), describeReversal(entry)),
   h("span", entry.invokerID ? userText(entry.invokerID) : "–"),
   h("span", entry.folded ? renderFoldedText(entry) : renderFactText(entry)),
   h("span.quiet.opt", entry.actor ? formatActor(entry.actor) : "–"),
@@ -63,6 +64,7 @@ export async function showLog(kind = "") {
   let search = null;
   let lines = [];
   let opened = null;
+  let shownReversal = "";
   let isPaused = false;
 
   const count = h("span.sub.small.num", { role: "status" });
@@ -103,6 +105,7 @@ export async function showLog(kind = "") {
 
   function open(line) {
     opened = line;
+    shownReversal = describeReversal(line);
     if (!line.folded) showFact(line);
     else
       showFolded(line, () => {
@@ -117,15 +120,17 @@ export async function showLog(kind = "") {
     showPane(null);
   }
 
-  /** Keep the details in step with their row, which may have been erased or, if it is folded, may have grown. */
+  /** Keep the details in step with their row, which may have been erased or reversed, or have grown if it is folded. */
   function updateDetails() {
-    if (!opened.folded) {
-      if (!search.rows.shown.includes(opened)) closeDetails();
+    const line = opened.folded
+      ? lines.find(({ folded }) => folded?.includes(opened.folded[0]))
+      : search.rows.shown.find((entry) => entry === opened);
+    if (!line || $("pane").hidden) {
+      closeDetails();
       return;
     }
-    const line = lines.find(({ folded }) => folded?.includes(opened.folded[0]));
-    if (!line || $("pane").hidden) closeDetails();
-    else if (line.folded.length !== opened.folded.length || line.isPartial !== opened.isPartial) keepPlace($("pane"), () => open(line));
+    const hasGrown = line.folded?.length !== opened.folded?.length || line.isPartial !== opened.isPartial;
+    if (hasGrown || describeReversal(line) !== shownReversal) keepPlace($("pane"), () => open(line));
   }
 
   function draw(isAsked = false) {
@@ -137,6 +142,7 @@ export async function showLog(kind = "") {
     count.textContent = `${plural(rows.shown.length, "entry", "entries")}${next ? ", older ones as you scroll" : ""}`;
     none.hidden = rows.shown.length > 0 || next !== null;
     const before = lines.length;
+    linkReversals([...rows.fresh, ...rows.shown]);
     lines = foldRuns(rows.shown, unfolded, next !== null);
     if (opened) updateDetails();
     table.set(lines, adds ? Math.max(0, lines.length - before) : 0);

@@ -9,7 +9,7 @@ import { describeSweep } from "./erasures.js";
 
 const HEALTH_PAUSE = 3000;
 const OVERVIEW_PAUSE = 60_000;
-const SIGNS = { well: ["✓", ""], watch: ["!", ".warn"], broken: ["×", ".bad"] };
+const SIGNS = { well: ["✓", ""], watch: ["!", ".warn"], broken: ["×", ".bad"], unused: ["–", ".unknown"] };
 const ALL_WELL = { status: "well", headline: "All is well", advice: "No action is needed." };
 
 export async function showSystem() {
@@ -59,8 +59,8 @@ export async function showSystem() {
 
 /** Return the status, name and text of each part that the server has checked. */
 const listChecks = ({ checks, integrity }) =>
-  checks.map(({ name, label, status, text }) => [
-    status,
+  checks.map(({ name, label, status, text, unused }) => [
+    unused ? "unused" : status,
     label,
     name === "integrity" && status === "well" && integrity.whole ? `verified on ${formatMoment(integrity.whole)}` : text,
   ]);

@@ -14,6 +14,7 @@ const REASONS = {
   title: "in the title",
   name: "in a name or key",
   metadata: "in the metadata",
+  system: "in a system message",
   related: "may say the same",
   "earlier-version": "in an earlier version",
 };
@@ -65,7 +66,9 @@ export const renderItems = (items) =>
   Object.entries(KINDS).map(([kind, title]) => renderGroup(title, items.filter((item) => item.kind === kind)));
 
 /** Only memories are taken along or restored, and a plan lists every memory that its messages would take along. */
-const hasEffects = (plan) => listAll(plan).some(({ kind }) => kind === "memory");
+const hasMemories = (plan) => listAll(plan).some(({ kind }) => kind === "memory");
+/** Return whether a choice changes more of the preview than its boxes and its button. */
+const hasEffects = (plan) => hasMemories(plan) || listAll(plan).some((item) => item.system_messages);
 
 /**
  * The user's choices among a plan's items. They outlast a new plan. `isDefault` says which items start ticked.
@@ -89,7 +92,7 @@ export class Choices {
     const reused = this.#tickedPlan;
     this.#tickedPlan = null;
     const plan = { ...(reused ?? (await this.fetchPlan(signal))), along: [], restored: [] };
-    if (!hasEffects(plan)) return plan;
+    if (!hasMemories(plan)) return plan;
     const ids = this.list(plan).flatMap(({ id, kind }) => (kind === "event" ? [] : [id]));
     const { items, restored } = await preview({ user: plan.user, ids }, signal);
     return { ...plan, along: items.filter(({ goes_with }) => goes_with.length > 0), restored };

@@ -4,7 +4,7 @@ import { ignoreMissing, request } from "../frame/api.js";
 import { confirmPlan, renderWarnings } from "../frame/confirm.js";
 import { openDialog, showResult } from "../frame/dialog.js";
 import { h, userText } from "../frame/dom.js";
-import { describeCounts, shorten } from "../frame/format.js";
+import { describeCounts, plural, shorten } from "../frame/format.js";
 import { createConditionField, createForm, readCondition, renderField } from "../frame/forms.js";
 import { closePane, hasRight, session } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
@@ -12,12 +12,20 @@ import { renderHoldReasons } from "../people/holds.js";
 import { Choices, countItems, listAll, listUnlisted, renderGroup, renderItems, requestPlan } from "./choices.js";
 import { watchListed, watchMatches } from "./quoted.js";
 
-/** Return the end of every preview: the memories that come back, and any hold that prevents the erasure. */
-const renderConsequences = ({ restored, held, holdReasons }) => [
+/** Return the end of every preview: what else happens when the `chosen` items go, and any hold that prevents it. */
+const renderConsequences = ({ restored, held, holdReasons }, chosen) => [
+  renderSystemMessages("This also erases", chosen),
   renderRestored("Older memories that become current again", restored),
   held && h("div.note.then", h("p", "A legal hold keeps this data, so it cannot be erased."), renderHoldReasons(holdReasons)),
 ];
 const renderUnlisted = (plan) => renderGroup("Other memories that go with your choice", listUnlisted(plan));
+
+/** A plan has only the number of system messages, because not everybody who may erase them may read them. */
+function renderSystemMessages(lead, items) {
+  const count = items.reduce((sum, item) => sum + (item.system_messages ?? 0), 0);
+  const loss = "Later turns that repeat an erased text lose it, too.";
+  return count > 0 && h("p.note.then", `${lead} ${plural(count, "system message")} from the same published turns. ${loss}`);
+}
 
 function renderRestored(title, memories = []) {
   const advice = "What replaced them is erased too. If they are outdated, retire them afterwards.";
@@ -25,11 +33,12 @@ function renderRestored(title, memories = []) {
   return items.length > 0 && h("div.note", renderGroup(title, items), h("p.quiet.small", advice));
 }
 
-function showErased(dialog, title, { restored, ...counts }, ...more) {
+function showErased(dialog, title, chosen, { restored, ...counts }, ...more) {
   if (dialog.open) closePane();
   const erased = describeCounts(counts);
   const summary = erased ? `${erased} can no longer be read or found.` : "All of it had already been erased.";
-  showResult(dialog, title, summary, renderRestored("Older memories that are current again", restored), more);
+  const effects = [renderSystemMessages("This has also erased", chosen), renderRestored("Older memories that are current again", restored)];
+  showResult(dialog, title, summary, effects, more);
 }
 
 /** Return the parts of an action that erases the chosen items. The server refuses if anything else would go with them. */
@@ -44,7 +53,7 @@ function eraseChosen(dialog, choices, renderMore = () => null) {
       renderItems(kept),
       renderGroup("Doubtful matches that were not erased", doubtful),
     ];
-    if (chosen.size) showErased(dialog, title, result, leftovers, renderWarnings(plan.warnings), renderMore());
+    if (chosen.size) showErased(dialog, title, [...chosen], result, leftovers, renderWarnings(plan.warnings), renderMore());
     else showResult(dialog, title, "This user’s recorded searches have been erased.", leftovers);
     watchListed(dialog, plan.user, !plan.items.some(({ isSubject }) => isSubject) && choices.fetchPlan);
   }
@@ -101,7 +110,7 @@ function eraseOne({ id, user }, noun, choice, receipt = { id }) {
         event: "Events that may quote it, and stay unless ticked",
       }),
       renderUnlisted(plan),
-      renderConsequences(plan),
+      renderConsequences(plan, choices.list(plan)),
     ];
   }
   const erasure = eraseChosen(dialog, choices, () => hasRight("auditor") && offerReceipt(receipt));
@@ -122,8 +131,9 @@ export function eraseEvent(user, session, event) {
 
 export function eraseConversation({ user, agent }, { name, title }) {
   const dialog = openDialog("Erase a conversation");
-  function report({ items, restored }) {
-    showErased(dialog, "Erased", { ...countItems(items), restored });
+  function report({ items, possible, restored }) {
+    const left = renderGroup("Memories from this conversation that were not erased", possible);
+    showErased(dialog, "Erased", items, { ...countItems(items), restored }, left);
     watchListed(dialog, user);
   }
   confirmPlan(dialog, {
@@ -138,7 +148,8 @@ export function eraseConversation({ user, agent }, { name, title }) {
         countItems(items).memories ? "What was learned from them goes, too." : "No memory goes with them.",
       ),
       renderItems(items.filter(({ kind }) => kind === "memory")),
-      renderConsequences(plan),
+      renderGroup("Memories from this conversation that stay", plan.possible),
+      renderConsequences(plan, items),
     ],
     label: () => "Erase it",
     isReady: ({ held }) => !held,
@@ -188,7 +199,7 @@ async function confirmMatches(dialog, selection) {
       countItems(plan.items).messages > 0 && h("p.quiet.small", "A conversation goes with its last message."),
       renderBoxes("Other spellings and doubtful matches, which stay unless ticked", plan.possible),
       renderUnlisted(plan),
-      renderConsequences(plan),
+      renderConsequences(plan, choices.list(plan)),
     ];
   }
   const label = (plan) => `Erase ${describeCounts(countItems(choices.list(plan))) || (plan.searches ? "the searches" : "")}`.trim();

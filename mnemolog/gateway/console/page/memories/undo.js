@@ -310,14 +310,21 @@ function renderLeftovers({ conflicts, answers }, selection, listed) {
   ];
 }
 
+/** Return an event's session and sequence id. A session that was created through an SDK has no name. */
+function renderEventPlace(id, name) {
+  const [sessionId, sequence] = id.split("/");
+  return h("span.chip.place", userText(name ?? sessionId), `, event ${sequence}`);
+}
+
 function renderItems(title, items) {
-  return renderList(title, items, ({ text, before, user, reason, action, retired }) =>
+  return renderList(title, items, ({ id, text, before, user, conversation, reason, action, retired }) =>
     h(
       "li.hit",
       before ? renderDiff(before, text) : userText(text),
       " ",
       renderUser(user),
       " ",
+      id.includes("/") && [renderEventPlace(id, conversation), " "],
       reason && h("span.chip.then", CONFLICTS[reason]),
       action === "update" && retired && h("span.chip.then", `not current: ${RETIRED[retired]}`),
     ),

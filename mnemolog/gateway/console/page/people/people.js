@@ -8,21 +8,48 @@ import { dropQuery, hasRight, mayAdd, navigate, route, saveRoute, session } from
 import { createTable } from "../frame/table.js";
 import { addMemory } from "../memories/edit.js";
 
-const NEWEST = 200;
+/** The sizes of the log's pages that are read at most, and how far back a change is recent (ms). */
+const PAGES = [200, 1000, 1000, 1000, 1000];
+const RECENT = 600_000;
 /** How far the list was scrolled when it was left, and with which filter. */
 let left = { top: 0, q: "" };
 
-/* When something of each person changed last, from the end of the log; who had no change there comes after them, by name. */
-async function loadLastChanges() {
-  const found = new Map();
-  if (!hasRight("auditor")) return found;
-  try {
-    for (const entry of (await request("audit/changes", { query: { limit: NEWEST } })).entries)
-      if (entry.invokerID && !found.has(entry.invokerID)) found.set(entry.invokerID, Date.parse(entry.time));
-  } catch {
-    /* the list is there without it */
+/** When each user's data changed last, from the end of the log. Users without a change there are listed last, by name. */
+class LastChanges {
+  times = new Map();
+  /** Whether all recent entries have been read, so that a user without a time has really changed earlier. */
+  isComplete = true;
+  #newest = 0;
+  #isLoading = false;
+
+  /** Read the newest entries. One large write may fill several pages, so go on through the recent ones that are unread. */
+  async load() {
+    if (this.#isLoading) return;
+    this.#isLoading = true;
+    const horizon = Math.max(this.#newest, Date.now() - RECENT);
+    try {
+      let before;
+      for (const limit of PAGES) {
+        const { entries, next } = await request("audit/changes", { query: { limit, before } });
+        for (const { invokerID: user, time } of entries) {
+          this.#newest = Math.max(this.#newest, Date.parse(time));
+          if (user) this.times.set(user, Math.max(this.times.get(user) ?? 0, Date.parse(time)));
+        }
+        if (!next || Date.parse(entries.at(-1)?.time) <= horizon) return;
+        before = next;
+      }
+      this.isComplete = false;
+    } catch {
+      this.isComplete = false; // The list works without the times.
+    } finally {
+      this.#isLoading = false;
+    }
   }
-  return found;
+
+  render(user) {
+    if (this.times.has(user)) return renderTime(this.times.get(user));
+    return this.isComplete ? "earlier" : "unknown";
+  }
 }
 
 export async function showPeople() {
@@ -34,8 +61,7 @@ export async function showPeople() {
   const cursor = await fetchLogCursor(),
     count = h("span.sub.small", { role: "status" });
   const figure = (n) => h("span.right.num.opt", n ? n.toLocaleString("en") : "–");
-  const changes = loadLastChanges(),
-    when = new Map(),
+  const changes = new LastChanges(),
     audits = hasRight("auditor");
   const heads = [
     h("span", "User"),
@@ -52,7 +78,7 @@ export async function showPeople() {
     (one) =>
       [
         h("b", userText(one.user)),
-        audits && h("span.right.num.quiet", when.has(one.user) ? renderTime(when.get(one.user)) : "earlier"),
+        audits && h("span.right.num.quiet", changes.render(one.user)),
         h("span.right.num", one.memories.toLocaleString("en")),
         h("span.right.num", one.messages ? one.messages.toLocaleString("en") : "–"),
         figure(one.spaces),
@@ -111,13 +137,15 @@ export async function showPeople() {
     ),
     page = [top, h("div.spaced"), table.whole, none];
   const order = (items) => {
-    rows = [...items].sort((a, b) => (when.get(b.user) ?? 0) - (when.get(a.user) ?? 0));
+    rows = [...items].sort((a, b) => (changes.times.get(b.user) ?? 0) - (changes.times.get(a.user) ?? 0));
   };
-  changes.then((found) => {
-    for (const [name, time] of found) when.set(name, time);
+  async function loadTimes() {
+    if (!audits) return;
+    await changes.load();
     order(rows);
     if (table.whole.isConnected) narrow();
-  });
+  }
+  loadTimes();
   function showItems(items, further) {
     order(items);
     more = further;
@@ -138,6 +166,7 @@ export async function showPeople() {
     version = current;
     if (findUsers(rows, filter.value).length) dropErasedName(items);
     showItems(items, false);
+    loadTimes();
   }
   /** The filter would keep the name of an erased user on the screen and in the address. */
   function dropErasedName(items) {
