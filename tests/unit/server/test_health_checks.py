@@ -1,4 +1,4 @@
-"""A failing language model appears in the health route, the overview and the metrics, but leaves the server ready."""
+"""A failing language model or identity provider appears in the health checks, but leaves the server ready."""
 
 import asyncio
 
@@ -10,6 +10,7 @@ from mnemolog.extraction.status import ModelStatus
 from mnemolog.providers.chat_endpoint import open_reader
 from mnemolog.settings.settings import Settings
 from tests.support.chat_model import serve_chat_model
+from tests.support.issuers import AUDIENCE, issuing
 from tests.support.served_folder import serve_folder
 from tests.support.waiting import until
 
@@ -75,3 +76,15 @@ def test_the_chat_model_fails_its_check_unless_the_caller_is_at_fault(tmp_path, 
             )
             health = api.get("/health/ready")
             assert (health.status_code, read_statuses(health.json())["chat"]) == (200, expected)
+
+
+def test_the_identity_provider_fails_its_check_until_its_keys_are_fetched(tmp_path):
+    with issuing() as oidc:
+        settings = {"no_auth": False, "oidc_issuer": oidc.url, "oidc_audience": AUDIENCE, "oidc_pause": 0.0}
+        with serve_folder(tmp_path, **settings) as url, httpx.Client(base_url=url, trust_env=False) as api:
+            until(lambda: api.get("/health/ready").is_success)
+            for is_missing, expected in ((True, "broken"), (False, "well")):
+                oidc.missing = is_missing
+                api.get("/memories", headers={"Authorization": f"Bearer {oidc.token()}"})
+                health = api.get("/health/ready")
+                assert (health.status_code, read_statuses(health.json())["issuer"]) == (200, expected)

@@ -94,6 +94,21 @@ def test_the_limit_counts_only_matches_and_the_shell_takes_the_filters(tmp_path,
         assert [event.body["sum"] for event in memory.events()] == [0, 1, 2, 3]
 
 
+@pytest.mark.parametrize("other", [{"agent": "bank"}, {"user": "bob"}, {"type": "sent"}, {"sum": 0}], ids=str)
+def test_events_that_one_filter_excludes_count_for_neither_the_limit_nor_the_id(monkeypatch, other):
+    def add(user="ann", agent="shop", **fields):
+        memory.session("run", user=user, agent=agent).add(fields.get("type", "paid"), {"sum": fields.get("sum", 1)})
+
+    monkeypatch.setattr(undo_leftovers, "UNDO_LIMIT", 1)
+    filters = {"user": "ann", "agent": "shop", "type": "paid", "where": {"body.sum": 1}, "since": SINCE}
+    with Memory(":memory:") as memory:
+        add()
+        first = memory.undo(**filters)
+        add(**other)
+        second = memory.undo(**filters)
+    assert (second.id, len(second.changes)) == (first.id, 1)
+
+
 def test_the_preview_prints_a_duration_as_a_fixed_time(tmp_path, capsys):
     with Memory(tmp_path, actor="shop") as memory:
         memory.session("run", user="ann").add("paid", {"sum": 1})

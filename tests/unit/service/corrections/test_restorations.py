@@ -161,6 +161,14 @@ def test_erase_names_what_several_messages_restore_together(memory, data, capsys
     assert json.loads(capsys.readouterr().out)["restored"] == [entry.id for entry in person.list()] == [berlin.id]
 
 
+def test_erasing_a_memory_by_its_id_does_not_name_the_ones_that_it_replaced(memory, data, capsys):
+    person = memory.for_user("hal")
+    move(person)
+    (home,) = person.list()
+    assert main(["erase", "memory", home.id, "--data", str(data), "--json"]) == 0
+    assert json.loads(capsys.readouterr().out).get("restored", []) == person.list() == []
+
+
 def test_a_plan_shows_a_tool_call_as_a_call(ann):
     function = {"name": "pay", "arguments": '{"card": "4111", "euros": 7}'}
     calls = [{"id": "call-1", "type": "function", "function": function}]

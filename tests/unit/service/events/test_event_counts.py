@@ -228,6 +228,19 @@ def test_integers_are_summed_exactly_across_requests(memory, user, order, monkey
     assert memory.sum_events("body.euros", user=user).total() == pytest.approx(1, abs=1e-15)
 
 
+@pytest.mark.parametrize("most_scanned", [2, 100])
+@pytest.mark.parametrize("timezone", [None, "UTC"])
+def test_every_figure_of_a_day_is_added_up_over_its_hours(memory, user, order, monkeypatch, timezone, most_scanned):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", most_scanned)
+    noon = datetime(2020, 1, 1, 12)  # noqa: DTZ001 -- noon in the zone of the days
+    times = [noon.replace(hour=hour, tzinfo=timezone and UTC) for hour in (11, 12, 13)]
+    order.add_many({"type": "call", "body": {"cost": [2, "free"]}, "created": created} for created in times)
+
+    query = {"by": "created_day", "user": user, "timezone": timezone}
+    sums = memory.sum_events("body.cost", **query)
+    assert (memory.count_events(**query), sums, sums.not_numbers) == ({noon.date(): 3}, {noon.date(): 6}, 3)
+
+
 def test_a_sum_reports_the_values_that_are_not_numbers(memory, user, order, caplog):
     costs = [2, [3, 4], None, "0.25", True, {"usd": 1}, [5, "x"]]
     order.add_many([*({"type": "call", "body": {"cost": cost}} for cost in costs), {"type": "other"}])

@@ -14,6 +14,7 @@ from mnemolog.client.publishing import _ClientConnection
 from mnemolog.domain.chat.model_apis.results import format_result
 from mnemolog.domain.events import cloud_event
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.extra_keys import WHERE
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.service.bus import CommandBus
 from tests.support.files import find_files
@@ -164,6 +165,19 @@ def test_a_replay_shows_system_messages_in_place_and_no_other_read_does(memory, 
     chat = memory.conversation("shop", user=user)
     reads = chat.messages(), memory.search_messages("refund", user=user), chat.begin_turn("Whose approval?").messages
     assert "Marigold" not in repr(reads)
+
+
+def test_a_turn_with_every_extra_keeps_them_all_beside_its_own_metadata(memory, user):
+    where, trace = {"private": {"$ne": True}}, f"00-{'a' * 32}-{'b' * 16}-01"
+    question, answer = QUESTION | {"metadata": {"own": 1}}, {"role": "assistant", "content": "No."}
+    messages = [{"role": "system", "content": POLICY}, question, answer]
+    with memory.publisher() as publisher:
+        event = TurnEvent(user=user, conversation="shop", messages=messages, given=[], where=where)
+        publisher.outcome(publisher.publish(event, trace=trace))
+
+    asked, answered = (dict(message.metadata) for message in memory.replay(user=user).messages)
+    assert [entry["text"] for entry in asked.pop(SYSTEM)] == [POLICY]
+    assert (asked, answered) == ({"own": 1, ATTRIBUTES: {"traceparent": trace}}, {WHERE: where})
 
 
 @pytest.mark.parametrize("characters", [1, 1 << 20])

@@ -88,6 +88,15 @@ def test_deleting_a_private_memory_does_not_expose_its_echo(memory, user, store)
     assert "zanzibar" not in recall(memory, user, QUESTION, where=PUBLIC)
 
 
+@pytest.mark.parametrize(
+    ("own", "is_recalled"), [({"project": "gym"}, False), ({"project": "gym", "private": False}, True)], ids=str
+)
+def test_an_answer_is_judged_by_its_sources_unless_it_has_every_key_of_the_filter(memory, user, own, is_recalled):
+    memory.add(SECRET, user=user, metadata={"private": True})
+    memory.conversation("chat", user=user).begin_turn(QUESTION).finish(ECHO, metadata=own)
+    assert ("zanzibar" in recall(memory, user, QUESTION, where=PUBLIC | {"project": "gym"})) is is_recalled
+
+
 def test_a_filter_does_not_vouch_for_sources_that_it_did_not_recall(memory, user):
     source = memory.add(SECRET, user=user, metadata={"private": True})
     chat = memory.conversation("chat", user=user)
