@@ -34,7 +34,7 @@ x-settings: &settings
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
-  image: mnemolog:0.13.0-light
+  image: mnemolog:0.14.0-light
   pull_policy: never  # the `secrets` service builds the image
   environment: *settings
   read_only: true
@@ -250,7 +250,7 @@ services:
   demo:
     <<: *mnemolog
     profiles: [demo]
-    image: mnemolog:0.13.0-demo
+    image: mnemolog:0.14.0-demo
     build:
       <<: *build
       target: demo

@@ -25,7 +25,7 @@ spec:
                 - -ec
                 - |
                   exec mnemolog audit export "/backups/$(date -u +%Y-%m-%dT%H%M%S)"
-              image: mnemolog:0.13.0-light
+              image: mnemolog:0.14.0-light
               envFrom:
                 - configMapRef: {name: settings}
               resources:

@@ -21,7 +21,7 @@ spec:
           containers:
             - name: erasure-list
               args: [mnemolog, erasures, list, /backups/erasures.jsonl]
-              image: mnemolog:0.13.0-light
+              image: mnemolog:0.14.0-light
               envFrom:
                 - configMapRef: {name: settings}
               resources:

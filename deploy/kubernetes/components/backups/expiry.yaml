@@ -43,7 +43,7 @@ spec:
                     fi
                   done
                   exit $status
-              image: mnemolog:0.13.0-light
+              image: mnemolog:0.14.0-light
               envFrom:
                 - configMapRef: {name: settings}
               resources:

@@ -17,7 +17,7 @@ spec:
       containers:
         - name: shell
           args: [sleep, infinity]
-          image: mnemolog:0.13.0-light
+          image: mnemolog:0.14.0-light
           envFrom:
             - configMapRef: {name: settings}
           resources:

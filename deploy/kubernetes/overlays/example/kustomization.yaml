@@ -10,7 +10,7 @@ components:  # optional; see deploy/README.md
   # - ../../components/backups
   # - ../../components/autoscaling
 images:
-  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.13.0-light}
+  - {name: mnemolog, newName: registry.example.com/mnemolog, newTag: 0.14.0-light}
 replicas:
   - {name: gateway, count: 3}
   # With autoscaling, rollout.sh ignores this count. Remove it if you deploy with another tool, which would apply it.
