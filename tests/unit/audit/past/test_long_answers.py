@@ -8,6 +8,7 @@ import tempfile
 import tracemalloc
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
+from unittest.mock import AsyncMock, patch
 from urllib.parse import urlsplit
 
 import httpx
@@ -19,6 +20,7 @@ from mnemolog.cli.main import main
 from mnemolog.client import TooLarge
 from mnemolog.client.transport import name_program
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder.self_check import SelfCheck
 from mnemolog.gateway.long_responses import LongResponse
 from mnemolog.projections.person_export import PersonExporter
 from mnemolog.workers.log.sqlite.log import SqliteLog
@@ -45,6 +47,13 @@ REQUESTS = [
     pytest.param(ROUTES["state of the tenant"], LINES, id="state with progress"),
     pytest.param(ROUTES["export"], TEXT, id="export as text"),
 ]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def without_self_check():
+    """Switch off the server's background check. It runs in this process, and each step reads 50 of the large events."""
+    with patch.object(SelfCheck, "round", AsyncMock()):
+        yield
 
 
 @pytest.fixture(scope="module")
@@ -82,7 +91,7 @@ def small_reads(monkeypatch):
 
 
 def assert_small_peak(work):
-    """Allow three attempts, because module imports and the server's background log checks can inflate the peak."""
+    """Allow three attempts, because module imports can inflate the peak."""
     peaks = []
     while len(peaks) < 3 and min(peaks, default=DATA_BYTES) >= DATA_BYTES / 3:
         tracemalloc.start()
