@@ -192,6 +192,7 @@ def test_the_receipts_of_an_event_and_of_a_conversation_verify(tab, memory, down
     visit(tab, "log/deleted")
     run.delete_event(first.sequence)
     talk.delete()
+    tab.see("1 conversation erased")  # This row pushes the event's row down, which would make a click miss it.
     for row, proven in (("1 event erased", "of event/0 in"), ("1 conversation erased", "2 facts of acme/group/")):
         tab.click(row, "[role=row]")
         assert verify(download(tab, "Download the receipt")) == 0
