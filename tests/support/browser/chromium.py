@@ -30,6 +30,19 @@ _ALONE = ("--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.0.0.1 , EXCLUDE l
 _TIMEOUT = 15.0
 _ASKED = "Network.requestWillBeSent"
 _PAUSE = 0.03
+_GUARD_CLICK = """(one, at) => {
+    const guard = new AbortController();
+    let isMissed = null;
+    const check = (event) => {
+        const { x, y } = one.getBoundingClientRect();
+        isMissed ??= (x !== at.x || y !== at.y) && !one.contains(event.target);
+        if (isMissed) event.preventDefault(), event.stopImmediatePropagation();
+    };
+    for (const type of ["pointerdown", "mousedown", "pointerup", "mouseup", "click", "dblclick"])
+        addEventListener(type, check, { capture: true, signal: guard.signal });
+    window.endGuard = () => (guard.abort(), isMissed);
+}"""
+"""Discards the next click if its element has moved away. `endGuard` returns whether that happened."""
 
 
 def program() -> str:
@@ -191,15 +204,21 @@ class Tab:
         self.press_on(f"{found}.filter((one) => {fits}).{shortest}", times)
 
     def press_on(self, element: str, times: int = 1) -> None:
-        """Click the centre of the element that an expression returns. With `times=2`, make a double click."""
+        """Click the centre of the element that an expression returns. With `times=2`, make a double click.
+
+        A live page may move the element before the mouse arrives. That click is then discarded, and we aim again.
+        """
         place = (
             f"(() => {{ const one = {element}; if (!one) return null; one.scrollIntoView({{ block: 'nearest' }});"
-            " const at = one.getBoundingClientRect();"
+            f" const at = one.getBoundingClientRect(); ({_GUARD_CLICK})(one, at);"
             " return { x: at.x + Math.min(at.width / 2, 60), y: at.y + at.height / 2 }; })()"
         )
-        at = self.until(place)
-        for count in range(1, times + 1):
-            self.click_at(at, count)
+        while True:
+            at = self.until(place)
+            for count in range(1, times + 1):
+                self.click_at(at, count)
+            if not self.until("[Boolean(window.endGuard?.())]")[0]:  # `until` survives a click that loads a page.
+                return
 
     def click_at(self, point: Mapping[str, float], count: int = 1) -> None:
         """Click a point. The second click of a double click has the `count` 2."""
