@@ -33,8 +33,9 @@ def test_fifty_clients_that_leave_the_live_feed_leave_no_connections_behind(kafk
                 peak = max(peak, count())
 
         # The gateway keeps one shared reader for each partition, with which it checks all requests' cursors.
-        after = until(count, accept=lambda connections: connections <= before + cluster.partitions + 2)
-        assert peak > after
+        # Also wait to fall below the peak, because the last client's connections may still be closing.
+        most = min(before + cluster.partitions + 2, peak - 1)
+        after = until(count, accept=lambda connections: connections <= most)
         print(f"{before} connections before, {peak} at most, and {after} afterwards")  # noqa: T201 -- shown with -s
         assert "Traceback" not in gateway.log.read_text()
         assert "Unclosed" not in gateway.log.read_text()
