@@ -21,6 +21,7 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.folder.sharing import missed_sweep
 from mnemolog.process import clock
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention import leaps
 from mnemolog.server.retention.leaps import LeapGuard
 from mnemolog.settings.nightly import LastRunFile
 from tests.support import sample_commands
@@ -173,3 +174,14 @@ def test_a_pause_after_a_leap_ends_after_one_day(tmp_path: Path, days: tuple[flo
         return LeapGuard(LastRunFile(tmp_path / "leap")).trusts(NOON + round(day * DAY), last_swept=NOON)
 
     assert [*filter(is_trusted, days)] == trusted
+
+
+@pytest.mark.parametrize(("swept_day", "is_trusted"), [(0, False), (364, True)])
+def test_a_write_after_a_leap_does_not_make_a_manual_sweep_trust_the_clock(tmp_path, swept_day, is_trusted):
+    now = NOON + 365 * DAY
+    LastRunFile(tmp_path / leaps.LAST_SWEEP).write(NOON + swept_day * DAY)
+
+    async def read_log_time():
+        return now
+
+    assert asyncio.run(leaps.is_trusted(tmp_path, now, read_log_time)) == is_trusted
