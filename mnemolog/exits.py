@@ -13,13 +13,15 @@ To *finish* is to send the buffered commands, and to log any that were not store
 Only the main thread can set a signal handler, but any thread may create a publisher. So `install` runs when `mnemolog`
 is imported, and this module must import quickly. Until the first command is published, the handler is *dormant*: it is
 registered with Python, but the operating system still takes the default action. Python only runs a handler between
-calls into C, and a program that never publishes must still die immediately, even during a long call.
+calls into C, and a program that never publishes must still die immediately, even during a long call. If the import
+itself runs in another thread, a background thread listens for the signal instead.
 """
 
 from __future__ import annotations
 
 import _thread
 import atexit
+import faulthandler
 import os
 import signal
 import sys
@@ -81,6 +83,7 @@ class _Process:
         # The address of Python's C-level signal handler. It replaces the default action once there is something to
         # flush.
         self.dormant_action: int | None = None
+        self.listened: dict[int, int] = {}  # The address of `faulthandler`'s handler, by signal; see `_listen`.
         self.wakeup: int | None = None  # The descriptor that we passed to `signal.set_wakeup_fd`.
         self.has_set_handler = False  # Whether the program has since set its own SIGTERM handler.
         self.exit_began: float | None = None
@@ -126,12 +129,7 @@ def install() -> None:
 
     os.register_at_fork(before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_child)
     _signal.signal, _signal.getsignal = _replace_default, _hide_handler
-    for number in _SIGNALS:
-        # Python also reports `SIG_DFL` if a C library such as `faulthandler` has set a handler, so ask the system too.
-        if _get_handler(number) == signal.SIG_DFL and not (_get_action and _get_action(number)):
-            # Setting a handler raises ValueError outside the main thread.
-            with suppress(ValueError):
-                _replace_default(number, _signal.SIG_DFL)
+    _handle_defaults()
 
 
 def register(work: Work) -> None:
@@ -143,6 +141,8 @@ def register(work: Work) -> None:
         _process.work = work
         atexit.register(_ExitHandler())
         _wake_handler()
+        for number in _list_defaults():
+            _listen(number)
     die_if_terminated()
     if _process.is_ending:
         _finish(0.0)
@@ -208,6 +208,63 @@ def _finish_and_exit(status: int) -> NoReturn:
 
 
 # ---- SIGTERM ---------------------------------------------------------------------------------------------------------
+
+
+def _list_defaults() -> list[int]:
+    """Return the signals that have no handler at all, and would kill the process at once."""
+    # Python also reports `SIG_DFL` if a C library such as `faulthandler` has set a handler, so ask the system too.
+    return [one for one in _SIGNALS if _get_handler(one) == signal.SIG_DFL and not (_get_action and _get_action(one))]
+
+
+def _handle_defaults() -> None:
+    # Setting a handler raises ValueError outside the main thread.
+    with suppress(ValueError):
+        for number in _list_defaults():
+            _replace_default(number, _signal.SIG_DFL)
+
+
+def _listen(number: int) -> None:
+    """Start a thread that waits for a signal, finishes the work, and then lets the signal kill the process.
+
+    This is for programs that first import `mnemolog` outside the main thread, where Python cannot set a handler.
+    `faulthandler` can, and its handler writes a traceback to a file. We use a pipe as that file, to wake the thread.
+    """
+    if not _get_action or _has_greenlets():
+        return
+    reading, writing = os.pipe()
+    os.set_blocking(writing, False)
+
+    def wait() -> None:
+        # The pipe fails or ends if the program closes all of its file descriptors.
+        with suppress(OSError):
+            if os.read(reading, 1):
+                _die_in_thread(number)
+        _stop_listening(number)
+
+    # No thread can be started while the interpreter is shutting down.
+    with suppress(RuntimeError):
+        _thread.start_new_thread(wait, ())
+        faulthandler.register(number, writing, all_threads=False)
+        _process.listened[number] = _get_action(number)
+
+
+def _stop_listening(number: int) -> None:
+    """Restore a signal's default action, unless the program has set its own handler since `_listen`."""
+    if number in _process.listened and _process.listened.pop(number) == _get_action(number):
+        faulthandler.unregister(number)
+
+
+def _die_in_thread(number: int) -> None:
+    _process.terminated_at = time.monotonic()
+    _process.is_dying = _process.is_ending = True
+    try:
+        _finish(0.0)
+    finally:
+        faulthandler.unregister(number)
+        os.kill(os.getpid(), number)
+        # As in `_die`, PID 1 in a container survives the signal.
+        _process.terminated_at = None
+        _process.is_dying = _process.is_ending = False
 
 
 def _replace_default(number: int, handler: Any, /) -> Any:
@@ -367,7 +424,11 @@ def _start_child() -> None:
     # child.
     global _process
     parent, _process = _process, _Process()
-    _process.dormant_action = parent.dormant_action
+    _process.dormant_action, _process.listened = parent.dormant_action, parent.listened
+    # The child must not wake its parent's thread. It can set a handler instead, as it only has a main thread.
+    for number in _SIGNALS:
+        _stop_listening(number)
+    _handle_defaults()
     if parent.wakeup is not None and (wakeup := signal.set_wakeup_fd(-1)) != parent.wakeup:
         signal.set_wakeup_fd(wakeup)
     _rest_handler()

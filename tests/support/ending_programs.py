@@ -10,6 +10,7 @@ _START = """
 import asyncio, atexit, gc, logging.handlers, multiprocessing, os, signal, sys, threading, time
 late = []
 atexit.register(lambda: [work() for work in late])  # This runs after the handlers that are registered later.
+{importing}
 import mnemolog
 {setup}
 def connect():
@@ -49,9 +50,11 @@ class Ending(NamedTuple):
 
     program: str
     status: int = 0
+    importing: str = ""
 
 
 _TERMINATED = -signal.SIGTERM
+_IN_THREAD = "importer = threading.Thread(target=__import__, args=['mnemolog']); importer.start(); importer.join()"
 ENDINGS = {
     "return": Ending("publish(connect())"),
     "exception": Ending("publisher = connect(); publish(publisher); sys.exit(3)", 3),
@@ -83,6 +86,19 @@ ENDINGS = {
     "sigterm with a thread": Ending(
         "run_in_thread(lambda: publish(connect())); os.kill(os.getpid(), signal.SIGTERM); print('alive')", _TERMINATED
     ),
+    "sigterm after an import in a thread": Ending(
+        "publish(connect()); os.kill(os.getpid(), signal.SIGTERM); time.sleep(200)", _TERMINATED, _IN_THREAD
+    ),
+    "pool after an import in a thread": Ending(
+        "p = connect(); publish(p, FIRST)\ndef work(numbers): publish(p, numbers)\n"
+        "with fork.Pool(2) as pool: pool.map(work, [REST])",
+        importing=_IN_THREAD,
+    ),
+    "own handler after an import in a thread": Ending(
+        "publish(connect()); signal.signal(signal.SIGTERM, lambda *_: sys.exit(5)); signal.raise_signal(15)",
+        5,
+        _IN_THREAD,
+    ),
     # uvicorn imports the program while its own handler is set, and raises the signal again after shutting down.
     "sigterm raised again": Ending(
         "signal.signal(signal.SIGTERM, print); run_in_thread(lambda: publish(connect()))\n"
@@ -101,15 +117,16 @@ ENDINGS = {
 }
 
 
-def run_program(opening, program, setup="", *, name="s", rejected=0):
+def run_program(opening, program, setup="", *, name="s", rejected=0, importing=""):
     """Run a program in which `connect` returns this expression. Return the completed process."""
-    text = _START.format(opening=opening, count=EVENTS, setup=setup, name=name, rejected=rejected) + program
+    start = _START.format(opening=opening, count=EVENTS, setup=setup, name=name, rejected=rejected, importing=importing)
+    text = start + program
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", text]
     return subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
 
 
 def publish_and_end(opening, ending, setup="", **options):
     """Publish `EVENTS` events and end in this way. Return what the program wrote to standard error."""
-    ended = run_program(opening, ENDINGS[ending].program, setup, **options)
+    ended = run_program(opening, ENDINGS[ending].program, setup, importing=ENDINGS[ending].importing, **options)
     assert (ended.returncode, ended.stdout) == (ENDINGS[ending].status, ""), ended.stderr
     return ended.stderr
