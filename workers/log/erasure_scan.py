@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
-from mnemolog.domain.events.tracing import PersonErasure, Trace, read_erasure, withhold_erased
+from mnemolog.domain.events.tracing import PersonErasure, PlanErasure, Trace, read_erasure, read_plan, withhold_erased
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.ids import partition_of, slot_of
 
@@ -30,6 +30,8 @@ class ErasureScan:
         """The range of offsets that has already been scanned in each partition."""
         self._since: dict[int, int] = {}
         self._erasures: list[PersonErasure] = []
+        self.plans: list[PlanErasure] = []
+        """The erasure plans among the commands that have been scanned."""
 
     async def find(self, traces: Collection[Trace]) -> Sequence[PersonErasure]:
         """Return all erasures that might apply to these traced records. The result may include some that do not."""
@@ -81,4 +83,5 @@ class ErasureScan:
     async def _read(self, partition: int, start: int, end: int) -> None:
         while start < end and (records := await self._log.commands(partition, start, min(end - start, _PAGE_RECORDS))):
             self._erasures += filter(None, map(read_erasure, records))
+            self.plans += filter(None, map(read_plan, records))
             start = records[-1].offset + 1

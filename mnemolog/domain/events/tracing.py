@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from mnemolog.domain.aggregates.person import Backlog, ErasePerson
+from mnemolog.domain.aggregates.person import Backlog, ClosePerson, ErasePerson
 from mnemolog.domain.codec import EVENT_ID, FORMER_ID, decode_command
 from mnemolog.domain.events.inbox import recover_event
 from mnemolog.domain.events.inbox_positions import POSITION_HEADER, InboxPosition
@@ -100,6 +100,21 @@ class PersonErasure(NamedTuple):
         )
 
 
+class PlanErasure(NamedTuple):
+    """An erasure plan that was applied to a user.
+
+    No record keeps the erased text, so any of the user's earlier rejected events may contain it.
+    """
+
+    tenant: str
+    time: int
+    user: str
+
+    def may_cover(self, trace: Trace) -> bool:
+        """Return whether a traced record may contain what the plan erased."""
+        return PersonErasure(self.tenant, self.time, self.user).covers(trace)
+
+
 def trace_event(record: CommandRecord) -> Trace:
     """Return the source, tenant, type and id that an inbox record claims, even if the event is invalid."""
     event = recover_event(record)
@@ -151,6 +166,16 @@ def read_erasure(record: CommandRecord) -> PersonErasure | None:
             # tenant's erasure.
             case ErasePerson(parts=(part,)) if (part.backlog or Backlog(ends=[0])).user is None:
                 return erasure
+    return None
+
+
+def read_plan(record: CommandRecord) -> PlanErasure | None:
+    """Return the erasure plan that a command announces, or None for any other record."""
+    if record.headers.get("ce_type") == ClosePerson.TYPE:
+        with suppress(Malformed):
+            envelope = decode_command(record)
+            if isinstance(envelope.extras, dict) and isinstance(user := envelope.extras.get("plan_user"), str):
+                return PlanErasure(envelope.tenant, record.time, user)
     return None
 
 
