@@ -20,10 +20,12 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention.leaps import LAST_SWEEP
 from mnemolog.server.tenants import LOCAL
 from mnemolog.service.audit.change_feed import LogChanges
+from mnemolog.settings.nightly import LastRunFile
 from tests.support.audit.follower import Follower
-from tests.support.waiting import is_empty, until
+from tests.support.waiting import until
 
 SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "*,private"}
 
@@ -89,10 +91,13 @@ class FolderStore(Store):
         self._open()
 
     def pass_month(self) -> None:
-        """Advance past the grace period. Timers fire in order in the background, so wait for a final sentinel timer."""
-        self.memory.retire(self.memory.add("The last timer.", user="timer").id)
+        """Advance past the grace period, and wait for the missed sweep, which is recorded after all timers have run.
+
+        Waiting for the newest timer would not be enough, because one batch of timers can overtake another.
+        """
         self.pass_days(31)
-        until(lambda: self.memory.count(user="timer", retired=True), accept=is_empty)
+        last_sweep = LastRunFile(self._folder / LAST_SWEEP)
+        until(lambda: (last_sweep.read() or 0) > self._read_clock() - 2 * DAY)
 
     def sweep(self, **policy) -> None:
         self.memory.set_retention(**policy)
