@@ -36,8 +36,8 @@ PUBLIC_CALLS = [
 ]
 """Only the sync client is listed, because the async client sends the same requests."""
 EXCUSED_CALLS = {
-    "Memory": "answers changes conversations export get get_message history iterate origin people preview_retention"
-    " receipt retention sum_events sweep wait_indexed wait_visible",
+    "Memory": "answers changes conversations count export get get_message history iterate origin people"
+    " preview_retention receipt retention sum_events sweep wait_indexed wait_visible",
     "Conversation": "context",
     "Session": "",
     "Turn": "describe_tools mark_cache resume",
