@@ -99,6 +99,12 @@ ENDINGS = {
         5,
         _IN_THREAD,
     ),
+    "own handler in a child after an import in a thread": Ending(
+        "publish(connect()); signal.signal(signal.SIGTERM, lambda *_: os._exit(5))\n"
+        "os.fork() or signal.raise_signal(15)\nsys.exit(os.waitstatus_to_exitcode(os.wait()[1]))",
+        5,
+        _IN_THREAD,
+    ),
     # uvicorn imports the program while its own handler is set, and raises the signal again after shutting down.
     "sigterm raised again": Ending(
         "signal.signal(signal.SIGTERM, print); run_in_thread(lambda: publish(connect()))\n"
@@ -110,6 +116,11 @@ ENDINGS = {
         "signal.signal(signal.SIGHUP, signal.SIG_DFL); run_in_thread(lambda: publish(connect()))\n"
         "signal.raise_signal(signal.SIGHUP); print('alive')",
         -signal.SIGHUP,
+    ),
+    "sighup after an import in a thread": Ending(
+        "publish(connect()); os.kill(os.getpid(), signal.SIGHUP); time.sleep(200)",
+        -signal.SIGHUP,
+        f"signal.signal(signal.SIGHUP, signal.SIG_DFL); {_IN_THREAD}",
     ),
     "own handler": Ending(
         "signal.signal(signal.SIGTERM, lambda *_: sys.exit(5)); publish(connect()); signal.raise_signal(15)", 5

@@ -6,15 +6,17 @@ from dataclasses import replace
 import pytest
 
 from mnemolog.cli.traces import TraceFilter, describe_trace
-from mnemolog.domain.aggregates.person import ErasePerson
+from mnemolog.domain.aggregates.person import ClosePerson, ErasePerson, PersonNote, Things
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.events.inbox_positions import POSITION_HEADER, InboxPosition
 from mnemolog.domain.events.tracing import (
     PersonErasure,
+    PlanErasure,
     Sender,
     Trace,
     find_user,
     read_erasure,
+    read_plan,
     trace_command,
     withhold_erased,
 )
@@ -111,6 +113,17 @@ def test_an_erasure_is_read_from_its_command(command, erasure):
     assert read_erasure(replace(record, value=None)) == cleared
 
 
+@pytest.mark.parametrize(
+    ("extras", "plan"),
+    [({"plan_user": "ann"}, PlanErasure("acme", 50, "ann")), ({"plan_user": 7}, None), ({}, None), (None, None)],
+)
+def test_a_plan_is_read_only_from_a_probe_that_names_a_user(extras, plan):
+    probe = make_record(ClosePerson(target=PersonNote(id=ID), parts=(Things(),)), extras=extras)
+    assert read_plan(probe) == plan
+    assert read_plan(replace(probe, value=None)) is None
+    assert read_plan(make_record(commands.add_memory(), extras=extras)) is None
+
+
 # ---- withholding -----------------------------------------------------------------------------------------------------
 
 
@@ -148,6 +161,19 @@ def make_trace(*owners, text="", time=50, **sender):
 def test_a_sender_is_withheld_only_if_it_may_be_about_the_erased_user(trace, changes, is_withheld):
     withheld = trace._replace(sender=trace.sender._replace(source=None, id=None), is_withheld=True)
     assert withhold_erased(trace, [ERASURE._replace(**changes)]) == (withheld if is_withheld else trace)
+
+
+@pytest.mark.parametrize(
+    ("trace", "is_covered"),
+    [
+        (make_trace("ann"), True),
+        (make_trace("ann", time=51), False),
+        (make_trace("ann", tenant="bolt"), False),
+        (make_trace("bob"), False),
+    ],
+)
+def test_a_plan_covers_only_the_earlier_records_of_its_user_and_tenant(trace, is_covered):
+    assert PlanErasure("acme", 50, "ann").may_cover(trace) == is_covered
 
 
 # ---- filtering and printing ------------------------------------------------------------------------------------------
