@@ -4,7 +4,7 @@ import { showConversation } from "./conversations/conversation.js";
 import { showSession } from "./conversations/session.js";
 import { ApiError, request } from "./frame/api.js";
 import { closeDialog, openDialog } from "./frame/dialog.js";
-import { $, fill, h, showToast, userText } from "./frame/dom.js";
+import { $, fill, h, keepClicks, showToast, userText } from "./frame/dom.js";
 import { onErasure, showLost } from "./frame/feed.js";
 import { createForm, reloadPane } from "./frame/forms.js";
 import {
@@ -176,6 +176,7 @@ async function explainFailedSignOut(error) {
 
 Object.assign(hooks, { show: showScreen, out: () => signOut().catch(explainFailedSignOut), help: showShortcuts });
 document.addEventListener("keydown", handleShortcut);
+keepClicks();
 for (const type of ["pointerdown", "keydown", "input", "wheel"])
   addEventListener(type, reportActivity, { capture: true, passive: true });
 addEventListener("hashchange", () => {

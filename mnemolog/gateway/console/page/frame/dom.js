@@ -46,6 +46,21 @@ export function keepPlace(node, redraw) {
   (focused.isConnected ? focused : successor)?.focus({ preventScroll: true });
 }
 
+/**
+ * Deliver a click on a row or link that is drawn again between the press and the release, which a browser would drop.
+ * Buttons are left out, because a button that has been replaced may apply an outdated preview.
+ */
+export function keepClicks() {
+  let pressed = null;
+  addEventListener("pointerdown", ({ button, target }) => {
+    pressed = button === 0 ? target.closest("a[href^='#'], [role=option], [role=row]") : null;
+  });
+  addEventListener("pointerup", (event) => {
+    if (pressed && !pressed.isConnected) pressed.dispatchEvent(new MouseEvent("click", event));
+    pressed = null;
+  });
+}
+
 export const renderTime = (time) =>
   h("time", { datetime: new Date(time).toISOString(), title: formatTime(time, "full") }, formatRecent(time));
 

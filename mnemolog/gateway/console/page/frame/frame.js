@@ -110,7 +110,7 @@ const PLACES = [
   ["system", "System"],
 ];
 
-/** A link that is replaced while the mouse button is down gets no click, so equal ones stay. */
+/** A button that is replaced while it is pressed gets no click, so equal elements stay. */
 function replaceIfChanged(parent, ...children) {
   const before = [...parent.childNodes];
   if (before.length !== children.length || children.some((child, n) => !child.isEqualNode(before[n])))

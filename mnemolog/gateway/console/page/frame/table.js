@@ -22,9 +22,11 @@ export function createTable(name, heads, rows, draw, open, end = () => {}) {
       space,
     );
   let shown = rows,
-    chosen = 0,
-    pressed = null;
-  const drawn = new WeakMap();
+    chosen = 0;
+  const choose = (row) => {
+    chosen = Math.max(0, shown.indexOf(row));
+    open(row);
+  };
   const focus = () => space.querySelector(`[data-n="${chosen}"]`)?.focus({ preventScroll: true });
   const paint = () => {
     const from = Math.max(0, Math.floor(body.scrollTop / HEIGHT) - 8),
@@ -34,7 +36,7 @@ export function createTable(name, heads, rows, draw, open, end = () => {}) {
     space.replaceChildren(
       ...shown.slice(from, to).map((row, i) => {
         const n = from + i;
-        const line = h(
+        return h(
           "div.line",
           {
             role: "row",
@@ -42,11 +44,10 @@ export function createTable(name, heads, rows, draw, open, end = () => {}) {
             tabindex: n === chosen ? 0 : -1,
             "data-n": n,
             css: { top: `${n * HEIGHT}px` },
+            onclick: () => choose(row),
           },
           draw(row).map((cell) => (cell.setAttribute("role", "gridcell"), cell)),
         );
-        drawn.set(line, row);
-        return line;
       }),
     );
     if (had) focus();
@@ -54,21 +55,6 @@ export function createTable(name, heads, rows, draw, open, end = () => {}) {
     if (needsMore && shown.length && body.clientHeight) end();
   };
   body.addEventListener("scroll", () => requestAnimationFrame(paint));
-  const chose = (line) => {
-    const row = drawn.get(line);
-    if (row) {
-      chosen = Math.max(0, shown.indexOf(row));
-      open(row);
-    }
-  };
-  space.addEventListener("click", (event) => chose(event.target.closest(".line")));
-  // A browser makes no click of a press on a row that is drawn again before the release.
-  space.addEventListener("pointerdown", (event) => {
-    pressed = event.target.closest(".line");
-  });
-  space.addEventListener("pointerup", () => {
-    if (pressed && !pressed.isConnected) chose(pressed);
-  });
   body.addEventListener("keydown", (event) => {
     const step = { ArrowDown: 1, j: 1, ArrowUp: -1, k: -1, PageDown: 15, PageUp: -15, Home: -1e9, End: 1e9 }[event.key];
     if (event.key === "Enter" && shown[chosen]) {
