@@ -158,6 +158,27 @@ def test_an_erased_users_name_leaves_the_address_and_the_titles(tab, memory, pla
     wait_until_gone(tab, user)
 
 
+@pytest.mark.parametrize(("user", "is_erased"), [("Rowan", True), ("Hazel", False)])
+def test_the_logs_filter_is_cleared_if_its_matches_are_erased_during_a_reload(tab, house, memory, user, is_erased):
+    """Deleting a space makes the log search again. Erasing a user deletes their space first."""
+    memory.add("Likes tea.", user=user)
+    api = house.agent("support-bot")
+    space = wrote(api, "POST", "/api/v2/memory/new/", description="desk")["memorySpaceId"]
+    searches = f"{house.server.url}/console/api/audit/changes?find={user}"
+    visit(tab, f"log?q={user}")
+    tab.until_answered(searches, 2)  # The first page and the feed.
+    with delaying(tab, "GET", "/audit/changes") as wait_for_request:
+        assert api.delete(f"/api/v2/memory/{space}/").is_success
+        wait_for_request()
+        if is_erased:
+            memory.forget(user=user)
+    if is_erased:
+        wait_until_gone(tab, user)
+    else:
+        tab.until_answered(searches, 4)
+        assert tab.eval(FIELDS) == [user]
+
+
 def test_an_erased_users_name_leaves_the_logs_filter_although_others_mention_it(tab, memory):
     memory.add("Likes tea.", user="Sloe")
     memory.add("Knows Sloe.", user="friend")
@@ -222,6 +243,22 @@ def test_a_tick_counts_although_a_plan_arrives_while_the_button_is_down(tab, mem
     pass_time(tab, 1.5)
     tab.ask("Input.dispatchMouseEvent", type="mouseReleased", button="left", clickCount=1, **point)
     tab.see("Erase 1 memory", 10)
+
+
+@pytest.mark.parametrize(("element", "result"), [(".memory", "History"), (".tabs a:nth-child(2)", "Greeting")])
+def test_a_click_counts_although_the_history_arrives_while_the_button_is_down(tab, memory, element, result):
+    memory.add("Likes tea.", user=result[:3])
+    memory.conversation("Greeting", user=result[:3]).add("user", "Hello")
+    with delaying(tab, "GET", "/audit/history") as wait_for_request:
+        tab.eval(f"location.hash = '#/person/{result[:3]}'")
+        wait_for_request()
+        box = f"document.querySelector({element!r}).getBoundingClientRect()"
+        point = tab.eval(f"(({{ x, y }}) => ({{ x: x + 5, y: y + 5 }}))({box})")
+        tab.ask("Input.dispatchMouseEvent", type="mousePressed", button="left", clickCount=1, **point)
+    tab.see("Changes")
+    assert result not in tab.text()
+    tab.ask("Input.dispatchMouseEvent", type="mouseReleased", button="left", clickCount=1, **point)
+    tab.see(result, 15)
 
 
 def test_an_open_memory_says_that_it_has_been_erased(tab, memory):

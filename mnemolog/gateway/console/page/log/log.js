@@ -4,7 +4,7 @@ import { request } from "../frame/api.js";
 import { $, fill, h, keepPlace, userText } from "../frame/dom.js";
 import { followLog, isRemoval } from "../frame/feed.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
-import { dropQuery, explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { explainAuditor, hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
 import { createRestarter, wait } from "../frame/scope.js";
 import { createTable } from "../frame/table.js";
 import { KINDS, describeAction, nameKind, renderFactText, showFact } from "./facts.js";
@@ -52,6 +52,17 @@ function matches(entry, kinds, text) {
   return !isRemoval(entry) || names.some((name) => name.toLowerCase().includes(text.toLowerCase()));
 }
 
+/**
+ * Return a test for the rows that a search depends on, or null if it has found nothing. Once all of those rows have been
+ * erased, its filter quotes erased text.
+ */
+function chooseMatcher({ query, rows }) {
+  if (!query?.find || !rows.shown.length) return null;
+  // If the filter is a user's name, other users' texts that mention it do not count.
+  const isOfUser = ({ invokerID }) => invokerID?.toLowerCase() === query.find.toLowerCase();
+  return rows.shown.some(isOfUser) ? isOfUser : () => true;
+}
+
 export async function showLog(kind = "") {
   if (!hasRight("auditor")) {
     fill($("main"), h("div.empty", h("h1", "Log"), explainAuditor("The log")));
@@ -60,7 +71,10 @@ export async function showLog(kind = "") {
   const restartSearch = createRestarter();
   const restartTyping = createRestarter();
   const unfolded = new Set();
-  /** The current search: its `query`, `signal` and `rows`, the cursor `next` of older rows, and whether it `isLoading` them. */
+  /**
+   * The current search: its `query`, `signal` and `rows`, the cursor `next` of older rows, and whether it `isLoading` them.
+   * If it repeats the previous search, it has that one's `earlierMatcher`.
+   */
   let search = null;
   let lines = [];
   let opened = null;
@@ -176,35 +190,36 @@ export async function showLog(kind = "") {
     const signal = restartSearch();
     const wanted = KINDS[kinds.value];
     const query = { what: wanted?.join(","), find: route.q };
+    const isRepeated = search?.query?.find === query.find && search.query.what === query.what;
+    const earlierMatcher = isRepeated ? (chooseMatcher(search) ?? search.earlierMatcher) : null;
     const first = await request("audit/changes", { query: { ...query, limit: PAGE }, signal });
     const rows = new Rows((entry) => matches(entry, wanted, query.find));
     rows.addOlder(first.entries);
-    search = { query, signal, rows, next: first.next, isLoading: false };
+    search = { query, signal, rows, next: first.next, isLoading: false, earlierMatcher };
     state.textContent = "";
     table.body.scrollTop = 0;
     draw();
-    if (lines.length < ENOUGH) loadOlder();
 
+    /** Clear the filter if all that it found has been erased, and return whether it did. */
+    function dropErasedFilter(isMatch) {
+      if (!isMatch || [...rows.shown, ...rows.fresh].some(isMatch)) return false;
+      filter.value = filter.defaultValue = "";
+      changeFilter();
+      return true;
+    }
     function onEntries(entries) {
-      // If the filter is a user's name, other users' texts that mention it do not count.
-      const isOfUser = ({ invokerID }) => invokerID?.toLowerCase() === query.find.toLowerCase();
-      const isMatch = rows.shown.some(isOfUser) ? isOfUser : () => true;
-      const hadMatches = rows.shown.length > 0;
+      const isMatch = chooseMatcher(search);
       rows.addLive(entries);
       draw();
-      // If all that the filter found has been erased, the filter itself quotes erased text.
-      const quotesErasedText = query.find && hadMatches && ![...rows.shown, ...rows.fresh].some(isMatch);
-      if (quotesErasedText) {
-        filter.value = filter.defaultValue = "";
-        dropQuery();
-      }
       // Only the server knows which sessions were in a deleted space.
-      if (quotesErasedText || entries.some(({ what }) => what === "space-deleted")) changeFilter();
+      if (!dropErasedFilter(isMatch) && entries.some(({ what }) => what === "space-deleted")) changeFilter();
     }
     function onLost(since) {
       state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";
     }
     followLog(first.latest, query, onEntries, { onLost, signal });
+    // No feed reports what was erased between two searches, as happens after a user's erasure has deleted their space.
+    Promise.resolve(lines.length < ENOUGH && loadOlder()).then(() => dropErasedFilter(earlierMatcher));
   }
 
   function changeFilter() {
