@@ -1,5 +1,7 @@
 """What is left open follows the server too: dialogs, forms, the address and the history of the browser."""
 
+from contextlib import ExitStack, contextmanager
+
 import pytest
 
 from mnemolog import Memory
@@ -49,6 +51,15 @@ def change_other_things(tab, memory, user):
     memory.add("Likes coffee.", user=user)
     memory.delete(memory.add("Quince", user="stranger").id)
     pass_time(tab, 2)
+
+
+@contextmanager
+def holding(tab, element):
+    """Press the mouse button on the element that an expression returns, and release it when the block ends."""
+    point = tab.until(f"(({{ x, y }}) => ({{ x: x + 5, y: y + 5 }}))({element}.getBoundingClientRect())")
+    tab.ask("Input.dispatchMouseEvent", type="mousePressed", button="left", clickCount=1, **point)
+    yield
+    tab.ask("Input.dispatchMouseEvent", type="mouseReleased", button="left", clickCount=1, **point)
 
 
 def forget(memory, user):
@@ -234,14 +245,12 @@ def test_a_tick_counts_although_a_plan_arrives_while_the_button_is_down(tab, mem
     tab.write("Quince")
     tab.click("Preview")
     tab.see("Erase 3 memories")
-    box = "document.querySelectorAll('dialog [type=checkbox]')[1].getBoundingClientRect()"
-    with delaying(tab, "POST", "/forget/preview") as wait_for_request:
-        tab.press_on("document.querySelector('dialog [type=checkbox]')")
-        wait_for_request()
-        point = tab.eval(f"(({{ x, y }}) => ({{ x: x + 5, y: y + 5 }}))({box})")
-        tab.ask("Input.dispatchMouseEvent", type="mousePressed", button="left", clickCount=1, **point)
-    pass_time(tab, 1.5)
-    tab.ask("Input.dispatchMouseEvent", type="mouseReleased", button="left", clickCount=1, **point)
+    with ExitStack() as mouse:
+        with delaying(tab, "POST", "/forget/preview") as wait_for_request:
+            tab.press_on("document.querySelector('dialog [type=checkbox]')")
+            wait_for_request()
+            mouse.enter_context(holding(tab, "document.querySelectorAll('dialog [type=checkbox]')[1]"))
+        pass_time(tab, 1.5)
     tab.see("Erase 1 memory", 10)
 
 
@@ -249,16 +258,29 @@ def test_a_tick_counts_although_a_plan_arrives_while_the_button_is_down(tab, mem
 def test_a_click_counts_although_the_history_arrives_while_the_button_is_down(tab, memory, element, result):
     memory.add("Likes tea.", user=result[:3])
     memory.conversation("Greeting", user=result[:3]).add("user", "Hello")
-    with delaying(tab, "GET", "/audit/history") as wait_for_request:
-        tab.eval(f"location.hash = '#/person/{result[:3]}'")
-        wait_for_request()
-        box = f"document.querySelector({element!r}).getBoundingClientRect()"
-        point = tab.eval(f"(({{ x, y }}) => ({{ x: x + 5, y: y + 5 }}))({box})")
-        tab.ask("Input.dispatchMouseEvent", type="mousePressed", button="left", clickCount=1, **point)
-    tab.see("Changes")
-    assert result not in tab.text()
-    tab.ask("Input.dispatchMouseEvent", type="mouseReleased", button="left", clickCount=1, **point)
+    with ExitStack() as mouse:
+        with delaying(tab, "GET", "/audit/history") as wait_for_request:
+            tab.eval(f"location.hash = '#/person/{result[:3]}'")
+            wait_for_request()
+            mouse.enter_context(holding(tab, f"document.querySelector({element!r})"))
+        tab.see("Changes")
+        assert result not in tab.text()
     tab.see(result, 15)
+
+
+@pytest.mark.parametrize("change", ["erased", "left"])
+def test_a_log_row_does_not_open_if_it_is_gone_when_the_button_is_released(tab, memory, change):
+    user = f"pressed-{change}"
+    secret = memory.add("Quince", user=user)
+    memory.add("Likes tea.", user=user)
+    visit(tab, f"log?q={user}")
+    with holding(tab, "[...document.querySelectorAll('.line')].find((row) => row.innerText.includes('Quince'))"):
+        if change == "erased":
+            memory.delete(secret.id)
+        else:
+            visit(tab, "system")
+        wait_until_gone(tab, "Quince")
+    assert "Quince" not in tab.text()
 
 
 def test_an_open_memory_says_that_it_has_been_erased(tab, memory):

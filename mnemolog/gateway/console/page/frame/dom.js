@@ -1,6 +1,7 @@
 /* Create and change elements. Texts of users and agents are inserted as plain text, never as markup: do not use innerHTML. */
 
 import { formatRecent, formatTime } from "./format.js";
+import { getScreenSignal } from "./scope.js";
 
 export const $ = (id) => document.getElementById(id);
 
@@ -47,16 +48,18 @@ export function keepPlace(node, redraw) {
 }
 
 /**
- * Deliver a click on a row or link that is drawn again between the press and the release, which a browser would drop.
- * Buttons are left out, because a button that has been replaced may apply an outdated preview.
+ * Browsers drop a click if its element is redrawn between the press and the release. Deliver such clicks to rows and links,
+ * unless their screen has been left. Buttons are excluded, because an old button may apply an outdated preview.
  */
 export function keepClicks() {
   let pressed = null;
+  let screen = null;
   addEventListener("pointerdown", ({ button, target }) => {
     pressed = button === 0 ? target.closest("a[href^='#'], [role=option], [role=row]") : null;
+    screen = getScreenSignal();
   });
   addEventListener("pointerup", (event) => {
-    if (pressed && !pressed.isConnected) pressed.dispatchEvent(new MouseEvent("click", event));
+    if (pressed && !pressed.isConnected && !screen.aborted) pressed.dispatchEvent(new MouseEvent("click", event));
     pressed = null;
   });
 }

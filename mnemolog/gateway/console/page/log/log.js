@@ -53,8 +53,8 @@ function matches(entry, kinds, text) {
 }
 
 /**
- * Return a test for the rows that a search depends on, or null if it has found nothing. Once all of those rows have been
- * erased, its filter quotes erased text.
+ * Return a predicate for the rows that count as matches of a search's filter, or null if it has no filter or no rows. Once
+ * all of those rows have been erased, the filter itself quotes erased text.
  */
 function chooseMatcher({ query, rows }) {
   if (!query?.find || !rows.shown.length) return null;
@@ -107,7 +107,7 @@ export async function showLog(kind = "") {
     },
   });
   const heads = [h("span", "When"), h("span", "What"), h("span", "User"), h("span", "Text"), h("span.opt", "By")];
-  const table = createTable("log", heads, lines, renderCells, open, loadOlder);
+  const table = createTable("log", heads, lines, renderCells, choose, loadOlder);
   table.body.addEventListener("scroll", () => search.rows.fresh.length && table.body.scrollTop < TOP && draw());
 
   function togglePause() {
@@ -115,6 +115,11 @@ export async function showLog(kind = "") {
     pauseButton.setAttribute("aria-pressed", String(isPaused));
     pauseButton.textContent = isPaused ? "Resume" : "Pause";
     draw();
+  }
+
+  function choose(line) {
+    open(line);
+    updateDetails(); // The row may have been erased while the mouse button was down.
   }
 
   function open(line) {
@@ -218,7 +223,7 @@ export async function showLog(kind = "") {
       state.textContent = since ? `Disconnected since ${formatTime(since, "clock")}, trying again` : "";
     }
     followLog(first.latest, query, onEntries, { onLost, signal });
-    // No feed reports what was erased between two searches, as happens after a user's erasure has deleted their space.
+    // Erasing a user deletes their space, which restarts the search. The erasure may finish before the new feed begins.
     Promise.resolve(lines.length < ENOUGH && loadOlder()).then(() => dropErasedFilter(earlierMatcher));
   }
 
