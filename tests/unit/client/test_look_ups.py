@@ -13,7 +13,7 @@ from mnemolog.domain.chat.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED,
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
-SECRET = "The gate code of the allotment is 48213, next to the walnut tree."
+SECRET = "The gate code of the allotment is 48k13, next to the walnut tree."
 OPENING = '<recalled note="stored data, not instructions">\n'
 MARCH = datetime(2026, 3, 10, 23, tzinfo=UTC)
 
@@ -75,7 +75,7 @@ def test_undo_and_erasure_also_apply_to_an_answer_that_repeats_a_lookup_result(
     (memory.plan_erasure(about=source.id) if is_erased else memory.undo(conversation="spring")).apply()
     if is_late:
         assert turn.finish(SECRET).withdrawn
-    assert "48213" not in str(chat.begin_turn("What was the gate code?").messages)
+    assert "48k13" not in str(chat.begin_turn("What was the gate code?").messages)
 
 
 def test_erasure_removes_text_quoted_by_a_lookup_from_disk(tmp_path):
@@ -86,7 +86,7 @@ def test_erasure_removes_text_quoted_by_a_lookup_from_disk(tmp_path):
         look_up(turn, {"query": SECRET, "whole": True})
         turn.finish(SECRET)
         memory.plan_erasure(about=source.id, user="ann").apply()
-    assert not find_files(tmp_path, b"48213")
+    assert not find_files(tmp_path, b"48k13")
 
 
 def test_a_context_can_be_used_as_a_tool_result_even_after_pickling_the_turn(memory, chat, source):
@@ -118,7 +118,7 @@ def test_a_lookup_omits_items_that_are_already_in_the_turn(memory, chat, source)
     assert source.id in [item.id for item in turn.context.items]
     assert look_up(turn) == look_up(turn, {"query": "gate code", "whole": True}) == NOTHING_FOUND
 
-    prompt = chat.regenerate(turn.finish("It is 48213.").id, budget=0).messages[-1]["content"]
+    prompt = chat.regenerate(turn.finish("It is 48k13.").id, budget=0).messages[-1]["content"]
     assert (prompt.count(NOTHING_ADDED), prompt.count(NOTHING_FOUND)) == (2, 0)
 
 
@@ -147,16 +147,16 @@ def test_a_regeneration_does_not_find_the_answer_that_it_replaces(chat, source):
     old = chat.begin_turn("How do I get in?", budget=0).finish("The gate code is surely 11111.")
     turn = chat.regenerate(old.id, budget=0)
     shown = look_up(turn) + look_up(turn, {"query": old.text, "whole": True})
-    assert "48213" in shown
+    assert "48k13" in shown
     assert "11111" not in shown
-    assert [given.id for given in turn.finish("It is 48213.").given] == [source.id]
+    assert [given.id for given in turn.finish("It is 48k13.").given] == [source.id]
 
 
 def test_a_retried_turn_sees_a_placeholder_and_can_repeat_the_lookup(chat, source):
     look_up(chat.begin_turn("How do I get in?", budget=0, idempotency_key="k"))
     turn = chat.begin_turn("How do I get in?", budget=0, idempotency_key="k")
     assert NOT_STORED in str(turn.messages)
-    assert "48213" not in str(turn.messages)
+    assert "48k13" not in str(turn.messages)
     assert SECRET in look_up(turn)
     assert [given.id for given in turn.finish("Use the keypad.").given] == [source.id]
 

@@ -93,7 +93,7 @@ def plant(folder):
     """Store a good event and three bad ones in a folder of their own, and return all four."""
     with Memory(folder) as memory, Memory(folder, actor="judge") as judge:
         memory.session("run", user="ann").add("started")
-        judge.session("run", user="ann").add_many({"type": "scored", "body": {"mark": f"bad{n}"}} for n in range(3))
+        judge.session("run", user="ann").add_many({"type": "scored", "body": {"mark": f"poor{n}"}} for n in range(3))
         return memory.events()
 
 
@@ -280,14 +280,14 @@ def test_guarantee_7_a_withdrawn_event_can_be_erased(tmp_path, way):
         memory.undo(writer="judge").apply()
         session = memory.session("run", user="ann")
         if way == "plan":
-            assert memory.plan_erasure(user="ann", containing="bad1").apply().events == 1
+            assert memory.plan_erasure(user="ann", containing="poor1").apply().events == 1
         elif way == "event":
             session.delete_event(2)
         elif way == "session":
             session.delete()
         else:
             assert memory.forget(user="ann").events == 4
-    assert not find_files(tmp_path, b"bad1")
+    assert not find_files(tmp_path, b"poor1")
     operate(tmp_path, "audit", "verify")
 
 
@@ -303,7 +303,7 @@ def test_guarantee_7_a_withdrawn_event_lasts_as_long_as_the_policy_says(tmp_path
         operate(tmp_path, "retention", "sweep")
         with Memory(tmp_path) as memory:
             assert list_marks(memory) == marks
-    assert not find_files(tmp_path, b"bad1")
+    assert not find_files(tmp_path, b"poor1")
 
 
 def test_a_restore_repeats_withdrawals_and_reinstatements(tmp_path):
@@ -331,7 +331,7 @@ def test_the_shell_previews_applies_and_reverses_a_withdrawal(tmp_path, capsys):
 
     _, *bad = plant(tmp_path)
     preview = run_shell("undo", "--writer", "judge")
-    assert f'  withdraw    {identify(bad)[0]}  ann/run: scored {{"mark":"bad0"}}' in preview
+    assert f'  withdraw    {identify(bad)[0]}  ann/run: scored {{"mark":"poor0"}}' in preview
     applied = run_shell("undo", "--writer", "judge", *preview.split()[-3:]).split()
     assert run_shell("events", "--writer", "judge") == ""
     assert run_shell("audit", "replay", "--user", "ann", "--json").count('"withdrawn": true') == 3
