@@ -114,10 +114,11 @@ async def _read_run_names(link: Link) -> list[str]:
 
 
 async def _wait_until_idle(link: Link, on_progress: Callable[[], Awaitable[None]]) -> dict[str, str]:
-    while (status := await link.read_info("rocksdb"))["is_compacting"] == "yes":
+    while (await link.read_info("rocksdb"))["is_compacting"] == "yes":
         await on_progress()
         await asyncio.sleep(_POLL_SECONDS)
-    return status
+    # Kvrocks reads its counters before `is_compacting`, so the last reply may not count a compaction that just failed.
+    return await link.read_info("rocksdb")
 
 
 async def _read_settings(link: Link, *names: str) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import shutil
 import subprocess
 
@@ -13,6 +14,7 @@ from mnemolog.projections.redis_store import capacity as capacity_module
 from mnemolog.projections.redis_store.capacity import StoreCapacity
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.link import Link
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.files import find_files
 from tests.support.redis_servers import KvrocksServer
@@ -83,16 +85,49 @@ def test_guarantee_7_erased_data_is_removed_from_the_files_of_a_full_store(run, 
     assert not find_files(views.disk, TEXT.encode())
 
 
-def test_a_compaction_that_does_not_fit_reports_the_lack_of_disk_space(run, views):
+def erase_without_room_for_a_compaction(run, views):
+    run(views.write(Put("secret", {"text": TEXT})))
     for _ in range(60):
         run(views.add_row())
-    run(views.write(Drop("row 0")))
+    run(views.write(Drop("row 1")))
     assert run(views.files.step())
     views.leave_free(6 << 20)
+    run(views.write(Drop("secret")))
 
-    run(views.write(Drop("row 1")))
+
+def test_a_compaction_that_does_not_fit_reports_the_lack_of_disk_space(run, views):
+    erase_without_room_for_a_compaction(run, views)
+
     assert not run(views.files.step())
-    assert "disk has no room for a copy of its files" in views.files.trouble
+    # The projector renews its lease during the compaction, so its own write may be the first to run out of space.
+    assert re.search(
+        r"disk (has no room for a copy of its files|of the state store is full .*): enlarge", views.files.trouble
+    )
+
+
+def test_guarantee_7_erasure_stays_pending_if_a_compaction_fails_while_its_status_is_read(run, views, monkeypatch):
+    """Kvrocks reads its error count before `is_compacting`, so one reply can show the end but not the failure."""
+    erase_without_room_for_a_compaction(run, views)
+    ask, read_info = Link.ask, Link.read_info
+    old_counts = []
+
+    async def ask_and_remember_errors(link, *commands):
+        if commands == (("COMPACT",),):
+            old_counts.append((await read_info(link, "rocksdb"))["num_background_errors"])
+        return await ask(link, *commands)
+
+    async def read_old_error_count(link, *sections):
+        info = await read_info(link, *sections)
+        if old_counts and info.get("is_compacting") == "no":
+            info["num_background_errors"] = old_counts.pop()
+        return info
+
+    monkeypatch.setattr(Link, "ask", ask_and_remember_errors)
+    monkeypatch.setattr(Link, "read_info", read_old_error_count)
+
+    assert not run(views.files.step())
+    assert find_files(views.disk, TEXT.encode())
+    assert run(views.files.find_oldest_drop()) == 1
 
 
 def test_a_full_disk_is_reported_as_a_full_disk(run, views):
